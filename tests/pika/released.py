@@ -3,11 +3,12 @@ behind, and, where its program is at hand, a cluster that is upgraded node by no
 
     released.py                          # opens released/*.tar.xz
     released.py --upgrade OLD_PROGRAM    # nodes of both serve together
-    released.py --write OLD_PROGRAM      # makes released/VERSION.tar.xz
+    released.py --write OLD_PROGRAM      # makes released/VERSION.tar.xz, and VERSION.json with its answers
 """
 
 import argparse
 import itertools
+import json
 import pathlib
 import shutil
 import subprocess
@@ -16,6 +17,7 @@ import tempfile
 import threading
 import time
 
+import dialect
 import pika
 from cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually, in_sync
 from machines import enter
@@ -122,12 +124,31 @@ def open_again(folders: pathlib.Path) -> None:
         with cluster:
             cluster.up()
             look(cluster, came_due=True)
-    print(f"{folders.name}: all that was kept is there")
+            answers_as_before(cluster, folders.with_suffix("").with_suffix(".json"))
+    print(f"{folders.name}: all that was kept is there, and scripts get the same answers")
+
+
+def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
+    """Until a node is told to answer as RabbitMQ does, or a request is clearly meant for that."""
+    node = cluster.nodes[0]
+    before, now = json.loads(recording.read_text()), dialect.answers(node)
+    lacks = {asked: (said, now[asked]) for asked, said in before.items() if set(said.split()) - set(now[asked].split())}
+    assert not lacks and before.keys() == now.keys(), lacks
+    assert dialect.ask(node, "GET", "nodes?columns=name") == ["200", "[]", "[].name"]
+    assert dialect.ask(node, "GET", "queues/%2F", login="reader:p") == ["401", "not_authorised"]
+    node.stop()
+    cluster.run(node, WARREN_HTTP__DIALECT="rabbitmq")
+    eventually("started again", in_sync(node, "plain", 3))
+    assert "[].name" in dialect.ask(node, "GET", "nodes")
+    assert dialect.ask(node, "GET", "users", login="reader:p") == ["401", "not_authorised"]
 
 
 def write(program: str) -> None:
     """Has the program of a release fill a cluster, and keeps its folders."""
     version = subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout.split()[1]
+    with released(program) as cluster:
+        fill(cluster, delay=0)
+        (FOLDERS / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
     with released(program) as cluster:
         # It comes due while nobody runs.
         fill(cluster, delay=5_000)

@@ -200,6 +200,19 @@ pub struct HttpConfig {
     pub key: Option<PathBuf>,
     /// Whether other machines are also answered without TLS.
     pub admit_without_tls: bool,
+    /// Absent = that of release 0.1.0 if it has made the data folder, otherwise RabbitMQ's.
+    pub dialect: Option<Dialect>,
+}
+
+/// How the routes answer that both RabbitMQ and release 0.1.0 have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
+    /// As RabbitMQ does.
+    #[serde(rename = "rabbitmq")]
+    RabbitMq,
+    /// As release 0.1.0 did.
+    #[serde(rename = "warren-0.1")]
+    First,
 }
 
 /// `[cluster]`
@@ -422,6 +435,7 @@ impl Default for HttpConfig {
             certificate: None,
             key: None,
             admit_without_tls: false,
+            dialect: None,
         }
     }
 }

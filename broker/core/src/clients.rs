@@ -90,6 +90,8 @@ pub struct ChannelReport {
 /// A consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerReport {
+    /// Its number, unique on this node.
+    pub number: u64,
     /// Its tag.
     pub tag: String,
     /// Its queue.

@@ -20,6 +20,7 @@ use warren_broker::refused;
 use warren_membership::catalog::{Owner, State};
 
 use super::audit::By;
+use super::dialect::SeesAll;
 use super::listener::Caller;
 use super::{Api, ApiError, local, sessions};
 
@@ -135,12 +136,15 @@ impl FromRequestParts<Api> for User {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
-        let user = who_asks(parts, api).await?;
+        let mut user = who_asks(parts, api).await?;
         note(parts, &user.name);
-        match may_use_api(&user.tags) {
-            true => Ok(user),
-            false => Err(not_management(parts, &user.name)),
+        if !may_use_api(&user.tags) {
+            return Err(not_management(parts, &user.name));
         }
+        if parts.extensions.get::<SeesAll>().is_some() {
+            user.tags.insert(MONITORING.to_owned());
+        }
+        Ok(user)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Connections, channels and consumers, cluster-wide. Each node collects reports from its own
 //! connections, which count for themselves.
 
-use std::time::{Instant, UNIX_EPOCH};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{Path, State as Shared};
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::arguments::from_wire;
 use warren_broker::clients::{ChannelReport, ConnectionReport, ConsumerReport, Introduction};
 use warren_broker::tally::Tally;
-use warren_membership::catalog::State;
+use warren_membership::catalog::{Queue, State, Value as Argument};
 use warren_replication::types::QueueId;
 
 use super::access::{Administrator, Monitor, User, refusal};
@@ -19,10 +20,13 @@ use super::fields::{self, Field, Query, may};
 use super::json::shown;
 use super::listing::{Listing, Part};
 use super::local::{ask_all, send_all};
-use super::{Api, ApiError, Client};
+use super::{Api, ApiError, Client, queues};
 
 /// The path at which a node reports its clients.
 pub(super) const LOCAL: &str = "/api/local/clients";
+
+/// How long leaders may take to name their active consumers. Another node may be waiting for this one.
+const LEADERS: Duration = Duration::from_secs(1);
 
 /// What is listed of the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,13 +138,42 @@ async fn run_here(api: &Api, user: &User, wanted: &Wanted) -> Part {
     let may_see = |client: &Client<'_>| user.is_monitor() || client.user == user.name;
     let reports = api.cluster.clients(&|client| may_see(client) && wanted.is_for(client));
     let reports = reports.await;
+    let active = active(api, user, wanted, &reports).await;
     let now = Instant::now();
     let rows = {
         let catalog = api.cluster.catalog();
-        let rows = reports.iter().flat_map(|report| rows(api, &catalog, report, wanted, now));
+        let rows = reports.iter().flat_map(|report| rows(api, &catalog, report, wanted, &active, now));
         rows.map(Value::Object).collect()
     };
     wanted.list.part(rows)
+}
+
+/// Queues with a single active consumer, and its number if it is on this node.
+type Active = BTreeMap<QueueId, Option<u64>>;
+
+/// Asks the leaders which of the wanted consumers are the single active ones.
+async fn active(api: &Api, user: &User, wanted: &Wanted, reports: &[ConnectionReport]) -> Active {
+    if wanted.kind != Kind::Consumers && !matches!(wanted.of, Of::Channel(_)) {
+        return Active::new();
+    }
+    let mut active: Active = {
+        let catalog = api.cluster.catalog();
+        let is_single = |queue: &Queue| queue.arguments.get("x-single-active-consumer") == Some(&Argument::Bool(true));
+        let consumers = reports.iter().flat_map(|report| &report.channels).flat_map(|channel| &channel.consumers);
+        let queues = consumers.filter(|consumer| wanted.consumes(consumer)).map(|consumer| consumer.queue);
+        queues.filter(|queue| catalog.queue(*queue).is_some_and(is_single)).map(|queue| (queue, None)).collect()
+    };
+    if active.is_empty() {
+        return active;
+    }
+    let ids: Vec<QueueId> = active.keys().copied().collect();
+    let told = tokio::time::timeout(LEADERS, queues::ask_led(api, &user.authorization, Some(&ids))).await;
+    let me = api.cluster.process().node.0;
+    for (queue, led) in told.unwrap_or_default().values().flatten().flatten() {
+        let here = led.sole_consumer.as_ref().filter(|sole| sole.node == me);
+        active.entry(QueueId(*queue)).and_modify(|number| *number = here.map(|sole| sole.number));
+    }
+    active
 }
 
 /// What all nodes tell of a list.
@@ -155,6 +188,7 @@ fn rows(
     catalog: &State,
     report: &ConnectionReport,
     wanted: &Wanted,
+    active: &Active,
     now: Instant,
 ) -> Vec<Map<String, Value>> {
     let who = &*report.who;
@@ -164,7 +198,7 @@ fn rows(
     let consumers = |report: &ChannelReport| {
         let channel = channel_details(api, who, report);
         let consumers = report.consumers.iter().filter(|consumer| wanted.consumes(consumer));
-        consumers.map(|report| consumer(catalog, &who.vhost, &channel, report)).collect::<Vec<_>>()
+        consumers.map(|report| consumer(catalog, &who.vhost, &channel, report, active)).collect::<Vec<_>>()
     };
     if wanted.kind == Kind::Consumers {
         return report.channels.iter().flat_map(consumers).map(object).collect();
@@ -262,12 +296,17 @@ fn channel_details(api: &Api, who: &Introduction, report: &ChannelReport) -> Val
     })
 }
 
-fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerReport) -> Value {
+fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerReport, active: &Active) -> Value {
+    let (is_active, activity) = match active.get(&report.queue) {
+        None => (true, "up"),
+        Some(number) if *number == Some(report.number) => (true, "single_active"),
+        Some(_) => (false, "waiting"),
+    };
     let queue = catalog.queue(report.queue).map_or("", |queue| queue.name.as_str());
     json!({
         "consumer_tag": report.tag, "ack_required": report.acks, "exclusive": report.exclusive,
         "prefetch_count": report.prefetch, "arguments": shown(&from_wire(&report.arguments)),
-        "active": true, "activity_status": "up", "consumer_timeout": null,
+        "active": is_active, "activity_status": activity, "consumer_timeout": null,
         "queue": {"name": queue, "vhost": vhost}, "channel_details": channel,
     })
 }

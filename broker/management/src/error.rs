@@ -70,11 +70,21 @@ impl ApiError {
     pub(super) fn reason(&self) -> &str {
         self.detail.as_ref().unwrap_or(&self.reason)
     }
+
+    /// Whether this is RabbitMQ's bad request for a user or virtual host that does not exist.
+    pub(super) fn is_of_unknown_name(&self) -> bool {
+        self.reason.ends_with("_not_found") || self.reason.starts_with("no_such_user")
+    }
+
+    /// The response with another status and word, and with the best reason.
+    pub(super) fn reworded(self, status: StatusCode, error: &'static str) -> Response {
+        Self { status, error, reason: self.reason().to_owned(), detail: None, ..self }.into_response()
+    }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let body = ErrorBody { error: self.error.to_owned(), reason: self.reason, detail: self.detail };
+        let body = ErrorBody { error: self.error.to_owned(), reason: self.reason.clone(), detail: self.detail.clone() };
         let mut response = (self.status, Json(body)).into_response();
         if self.wants_login {
             let challenge = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");
@@ -83,6 +93,8 @@ impl IntoResponse for ApiError {
         if let Some(wait) = self.retry_after {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(wait.as_secs() + 1));
         }
+        // For `dialect`.
+        response.extensions_mut().insert(self);
         response
     }
 }

@@ -60,6 +60,8 @@ pub(crate) fn status(queue: QueueId) -> QueueStatus {
         bytes: 0,
         consumers: 0,
         wanting: false,
+        sole_consumer: None,
+        head_timestamp: None,
         sites: Vec::new(),
         log: (0, 0, 0),
         checkpoint: 0,

@@ -11,7 +11,7 @@
 //! - `routes.rs`: all routes; `operations.rs`: builds the router and the OpenAPI document from them
 //! - `access.rs`: authentication and authorization; `fields.rs`: fields of queries and bodies;
 //!   `listing.rs`: sorted, filtered and paged lists; `json.rs`: AMQP arguments as JSON; `error.rs`:
-//!   error responses; `audit.rs`: tells who did what
+//!   error responses; `audit.rs`: tells who did what; `dialect.rs`: the answers of release 0.1.0
 //! - `page.rs`: serves the files of the management page, which are in `page/`; `sessions.rs`: keeps its
 //!   users logged in; `timeline.rs`: what happened lately
 //! - `traces.rs`: finds out where a message has been
@@ -32,6 +32,7 @@ pub mod client;
 mod clients;
 mod common;
 pub mod definitions;
+mod dialect;
 mod drills;
 mod error;
 mod exchanges;
@@ -101,6 +102,7 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::Tally;
 use warren_broker::traces::Noted;
+use warren_config::Dialect;
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_replication::types::{NodeId, Process, QueueId, RemoteQueue};
 use warren_shard::step::QueueStatus;
@@ -192,6 +194,11 @@ pub trait Cluster: Broker {
     /// The places in a queue of another cluster, or of a backup, whose messages were brought to this
     /// queue. `None` unless this node leads it.
     fn brought(&self, queue: QueueId, from: RemoteQueue) -> Answer<'_, Option<Vec<Range<u64>>>>;
+
+    /// How the routes answer that both RabbitMQ and release 0.1.0 have.
+    fn dialect(&self) -> Dialect {
+        Dialect::RabbitMq
+    }
 
     /// The shards with this node's queues, if it has any.
     fn shards(&self) -> Option<&Shards> {

@@ -1,18 +1,19 @@
 //! The cluster's nodes, and the removal of one.
 
 use axum::extract::{Path, State as Shared};
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 use warren_membership::catalog::Node;
 
 use super::access::{Administrator, Monitor, User};
+use super::dialect::wants_objects;
 use super::fields::{Field, Kind, Query, may};
 use super::figures::{self, Figures};
 use super::history::{self, Span};
 use super::listing::Listing;
 use super::local::ask_all;
-use super::model::{ClusterView, NodeRow, WARREN_JSON};
+use super::model::{ClusterView, NodeRow};
 use super::overview::{self, Reports};
 use super::{Api, ApiError, auth_mechanisms, queues, reach};
 
@@ -29,24 +30,6 @@ pub(super) const AGES: &[Field] = &[
 
 /// Query parameters for the removal of a node.
 pub(super) const FORGET: &[Field] = &[may("force", Kind::Flag, "even if queues lose their last copy")];
-
-fn says(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
-    headers.get(name).and_then(|value| value.to_str().ok()).is_some_and(|value| value.contains(part))
-}
-
-/// Whether the client asks for responses in Warren's own form.
-pub(super) fn wants_warrens(headers: &HeaderMap) -> bool {
-    says(headers, header::ACCEPT, WARREN_JSON)
-}
-
-/// Whether the client expects an object, as in the first release, where RabbitMQ has a list.
-/// Clients of that release did not say so in their requests. Its commands, and scripts with
-/// Python's own HTTP client, are recognised by their user agents, which no tool for RabbitMQ that
-/// requests these lists has.
-pub(super) fn wants_objects(headers: &HeaderMap) -> bool {
-    let is_of_then = ["ureq/", "Python-urllib/"].iter().any(|name| says(headers, header::USER_AGENT, name));
-    wants_warrens(headers) || is_of_then && !says(headers, header::ACCEPT, "application/json")
-}
 
 /// The cluster as this node sees it.
 fn view(api: &Api) -> ClusterView {

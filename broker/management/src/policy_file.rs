@@ -15,12 +15,12 @@ use warren_policy::{Group, Leaders, Link, Mode, Policy, Prepared, QueueType, Syn
 use warren_replication::types::Durability;
 
 use super::access::{Administrator, User};
+use super::dialect::wants_objects;
 use super::listing::Listing;
 use super::model::{
     Change, Explanation, HealthView, MovePrimary, PlanDiff, PoliciesApplied, PoliciesView, PolicyDiff, PolicyRow,
     PolicyText,
 };
-use super::nodes::wants_objects;
 use super::{Api, ApiError, policies, queues};
 use crate::policy;
 

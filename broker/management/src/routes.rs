@@ -13,9 +13,9 @@ use super::listener::admit;
 use super::listing::{LIST, PAGES};
 use super::operations::{Allowed, Operations, nowhere};
 use super::{
-    Api, about, actions, audit, backup, bindings, clients, definitions, drills, exchanges, health, history, leaders,
-    limits, links, messages, metrics, nodes, overview, page, parameters, permissions, policies, policy_file, queues,
-    reach, redrive, scheduled, sessions, sites, standby, timeline, traces, unwell, users, vhosts,
+    Api, about, actions, audit, backup, bindings, clients, definitions, dialect, drills, exchanges, health, history,
+    leaders, limits, links, messages, metrics, nodes, overview, page, parameters, permissions, policies, policy_file,
+    queues, reach, redrive, scheduled, sessions, sites, standby, timeline, traces, unwell, users, vhosts,
 };
 
 /// The longest accepted body: enough for definitions with some hundred thousand queues.
@@ -39,6 +39,7 @@ pub(super) fn router(api: Api) -> Router {
         .fallback(nowhere)
         .layer(from_fn_with_state(api.clone(), standby::guard))
         .layer(from_fn_with_state(api.clone(), audit::log))
+        .layer(from_fn_with_state(api.clone(), dialect::translate))
         .layer(from_fn(sessions::keep))
         // A route layer, because it needs to know which route matched.
         .route_layer(from_fn(move |request, next| Allowed::say(allowed.clone(), request, next)))

@@ -23,7 +23,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::{ExchangeTallies, Tallies};
 use warren_broker::traces::Noted;
-use warren_config::Config;
+use warren_config::{Config, Dialect};
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_management::model::NodeRow;
 use warren_management::{Answer, Certificate, Client, CloseReason, Cluster, Numbers, Resources};
@@ -350,6 +350,11 @@ impl Cluster for Node {
     fn close_clients(&self, reason: CloseReason<'_>) -> usize {
         let close = |server: &Arc<AmqpServer>| server.registry.close_named(|name, access| reason(name, &access.user));
         self.server.get().map_or(0, close)
+    }
+
+    fn dialect(&self) -> Dialect {
+        let by_age = if self.database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
+        self.config.http.dialect.unwrap_or(by_age)
     }
 
     fn loopback_users(&self) -> &[String] {

@@ -132,6 +132,10 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.rotation.range(..=Reverse(priority)).any(|(_, slots)| !slots.is_empty())
     }
 
+    pub(crate) fn sole(&self) -> Option<K> {
+        self.key(if self.single { self.active } else { self.exclusive }?)
+    }
+
     pub(crate) fn is_attached(&self, key: &K) -> bool {
         self.by_key.get(key).and_then(|slot| self.get(*slot)).is_some_and(|h| h.consumer.is_some())
     }

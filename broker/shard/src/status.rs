@@ -100,6 +100,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         bytes: counts.map_or(0, |counts| counts.bytes),
         consumers: counts.map_or(0, |counts| counts.consumers),
         wanting: counts.is_some_and(|counts| counts.wanting),
+        sole_consumer: local.leader().and_then(|leader| leader.sole_consumer()),
+        head_timestamp: local.leader().and_then(|leader| leader.supply.head_timestamp(leader.queue()?)),
         sites: sites.unwrap_or_default(),
         log,
         checkpoint: copy.map_or(0, |copy| copy.replica.base().index.0),

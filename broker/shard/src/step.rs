@@ -394,6 +394,10 @@ pub struct QueueStatus {
     pub consumers: u32,
     /// Consumers are waiting and no message is ready (leader only).
     pub wanting: bool,
+    /// Leader only: the exclusive or the single active consumer.
+    pub sole_consumer: Option<Box<SoleConsumer>>,
+    /// Leader only: the property `timestamp` of the next message, if that is in memory.
+    pub head_timestamp: Option<u64>,
     /// Leader only: the other sites that share the queue.
     pub sites: Vec<SiteStatus>,
     /// Last index, durable index and commit index here.
@@ -408,6 +412,17 @@ pub struct QueueStatus {
     pub lags: Vec<(NodeId, Lag)>,
     /// Message counts since this process became the leader.
     pub totals: Totals,
+}
+
+/// The only consumer of a queue that gets messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SoleConsumer {
+    /// Which one it is.
+    pub key: ConsumerKey,
+    /// Its tag.
+    pub tag: String,
+    /// Whether it has asked for that. Otherwise it is the single active consumer.
+    pub is_exclusive: bool,
 }
 
 /// Messages of a queue, counted by its leader.

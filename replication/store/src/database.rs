@@ -143,6 +143,12 @@ impl Database {
         self.identity.incarnation
     }
 
+    /// Whether release 0.1.0 has made the folder.
+    #[must_use]
+    pub fn is_of_first_release(&self) -> bool {
+        self.identity.is_of_first_release
+    }
+
     /// Counts one more start of the node's process, durably. Call it once per process, before the process
     /// answers anybody (§1, boot).
     ///

@@ -16,6 +16,8 @@ use crate::error::StoreError;
 const FORMAT: u64 = 1;
 
 const KEY_FORMAT: &[u8] = b"n/format";
+/// The version of the program that made the folder. The first release did not write it.
+const KEY_MADE_BY: &[u8] = b"n/made-by";
 const KEY_NAME: &[u8] = b"n/name";
 const KEY_INCARNATION: &[u8] = b"n/incarnation";
 const KEY_BOOT: &[u8] = b"n/boot";
@@ -46,6 +48,7 @@ pub fn node_id(name: &str) -> NodeId {
 pub(crate) struct Identity {
     pub(crate) name: String,
     pub(crate) incarnation: Incarnation,
+    pub(crate) is_of_first_release: bool,
 }
 
 /// Reads the folder's identity, or draws and stores one if the folder is new. Refuses a folder of
@@ -56,10 +59,11 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, St
         let meta = column(db, META)?;
         let mut batch = WriteBatch::default();
         batch.put_cf(meta, KEY_FORMAT, FORMAT.to_be_bytes());
+        batch.put_cf(meta, KEY_MADE_BY, env!("CARGO_PKG_VERSION"));
         batch.put_cf(meta, KEY_NAME, name.as_bytes());
         batch.put_cf(meta, KEY_INCARNATION, incarnation.0.to_be_bytes());
         db.write_opt(batch, &synced())?;
-        return Ok(Identity { name: name.to_owned(), incarnation });
+        return Ok(Identity { name: name.to_owned(), incarnation, is_of_first_release: false });
     };
     if format != FORMAT {
         return Err(StoreError::Format { found: format, expected: FORMAT });
@@ -72,7 +76,8 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, St
         return Err(StoreError::OtherNode { path: path.to_owned(), found, expected: name.to_owned() });
     }
     let incarnation = get_u64(db, KEY_INCARNATION)?.ok_or(StoreError::Identity("no incarnation"))?;
-    Ok(Identity { name: found, incarnation: Incarnation(incarnation) })
+    let is_of_first_release = db.get_cf(column(db, META)?, KEY_MADE_BY)?.is_none();
+    Ok(Identity { name: found, incarnation: Incarnation(incarnation), is_of_first_release })
 }
 
 /// Gives the folder the identity of a new disk: a new incarnation, no cluster, and nothing of a

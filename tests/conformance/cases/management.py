@@ -391,3 +391,45 @@ def rows(t: Trial):
     yield "closed", t.ask("DELETE", f"/api/connections/{quote(connection['name'])}", x_reason="for a test")
     yield "the client hears", [(event := channel.connection.wait("connection.close")).reply_code, event.reply_text]
     t.ask("DELETE", path)
+
+
+@case
+def sole_consumers(t: Trial):
+    """Who has a queue to itself, and who waits for it."""
+    first, second = t.channel(), t.channel()
+    single, own = t.name("single"), t.name("own")
+    first.call("queue.declare", queue=single, arguments={"x-single-active-consumer": True})
+    first.call("queue.declare", queue=own)
+    first.call("basic.consume", queue=single, consumer_tag="first")
+    second.call("basic.consume", queue=single, consumer_tag="second")
+    second.call("basic.consume", queue=own, consumer_tag="alone", exclusive=True)
+
+    def shown(queue: str, field: str, tag: str, consumers: int) -> list:
+        is_there = lambda row: row.get(field) == tag and len(row.get("consumer_details", [])) == consumers
+        row = t.eventually(lambda: is_there(row := t.ask("GET", f"/api/queues/{ROOT}/{queue}").value) and row)
+        details = sorted([it["consumer_tag"], it["active"], it["activity_status"]] for it in row["consumer_details"])
+        return [row["single_active_consumer_tag"], row["exclusive_consumer_tag"], details]
+
+    yield "one waits", shown(single, "single_active_consumer_tag", "first", 2)
+    yield "exclusive", shown(own, "exclusive_consumer_tag", "alone", 1)
+    first.call("basic.cancel", consumer_tag="first")
+    yield "the next one", shown(single, "single_active_consumer_tag", "second", 1)
+    for queue in (single, own):
+        t.ask("DELETE", f"/api/queues/{ROOT}/{queue}")
+
+
+@case
+def head_and_traffic(t: Trial):
+    """The time of the next message. With the usual `rates_mode`, traffic is not told by its ends."""
+    channel = t.channel(confirm=True)
+    queue = t.queue(channel)
+    t.put(channel, queue, b"one", timestamp=1000)
+    t.put(channel, queue, b"two", timestamp=2000)
+    channel.call("basic.get", queue=queue, no_ack=True)
+    counted = lambda row: row.get("message_stats", {}).get("deliver_get") and row.get("messages") == 1
+    row = t.eventually(lambda: counted(row := t.ask("GET", f"/api/queues/{ROOT}/{queue}").value) and row)
+    yield "timestamp", row["head_message_timestamp"]
+    exchange = t.ask("GET", f"/api/exchanges/{ROOT}/amq.default").value
+    yield "mode", t.ask("GET", "/api/overview").value["rates_mode"]
+    yield "traffic", [row["incoming"], row["deliveries"], exchange["incoming"], exchange["outgoing"]]
+    t.ask("DELETE", f"/api/queues/{ROOT}/{queue}")

@@ -51,8 +51,9 @@ impl Consumer {
     }
 
     /// The consumer as it is now, for operators.
-    pub(super) fn report(&self) -> ConsumerReport {
+    pub(super) fn report(&self, number: u64) -> ConsumerReport {
         ConsumerReport {
+            number,
             tag: self.tag.as_str().to_owned(),
             queue: self.queue,
             acks: !self.no_ack,
@@ -168,7 +169,7 @@ impl Channel {
                 if let Some(consumer) = self.consumers.get(&number) {
                     let ok = basic::ConsumeOk { consumer_tag: consumer.tag.clone() };
                     ctx.reply(self.number, nowait, &ok);
-                    ctx.tell_consuming(self.number, &consumer.queue_name, || consumer.report());
+                    ctx.tell_consuming(self.number, &consumer.queue_name, || consumer.report(number));
                 }
                 Ok(())
             }

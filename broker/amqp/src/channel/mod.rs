@@ -199,9 +199,9 @@ impl Channel {
 
     /// The channel as it is now, for operators.
     pub(crate) fn report(&self) -> ChannelReport {
-        let mut consumers: Vec<(u64, ConsumerReport)> =
-            self.consumers.iter().map(|(number, consumer)| (*number, consumer.report())).collect();
-        consumers.sort_by_key(|(number, _)| *number);
+        let mut consumers: Vec<ConsumerReport> =
+            self.consumers.iter().map(|(number, consumer)| consumer.report(*number)).collect();
+        consumers.sort_by_key(|consumer| consumer.number);
         ChannelReport {
             number: self.number,
             confirms: self.confirms.is_selected(),
@@ -212,7 +212,7 @@ impl Channel {
             unconfirmed: self.confirms.waiting() as u64,
             uncommitted: self.transaction.as_ref().map_or((0, 0), |transaction| transaction.counts()),
             tally: self.tally,
-            consumers: consumers.into_iter().map(|(_, consumer)| consumer).collect(),
+            consumers,
         }
     }
 

@@ -25,10 +25,10 @@ use warren_broker::events;
 use warren_membership::catalog::State;
 
 use crate::access::Administrator;
+use crate::dialect::wants_warrens;
 use crate::fields::{Field, Kind, Query, may};
 use crate::listing::document;
 use crate::model::Imported;
-use crate::nodes::wants_warrens;
 use crate::{Api, ApiError, Cluster, overview, parameters};
 
 pub(crate) use import::Draft;

@@ -195,8 +195,27 @@ pub struct LocalQueue {
     /// Counters since the leader took over. Nodes of the first release do not report them.
     #[serde(default)]
     pub stats: QueueStats,
+    /// The exclusive or the single active consumer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sole_consumer: Option<SoleConsumerRow>,
+    /// The property `timestamp` of the next message, if the leader has that in memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub head_timestamp: Option<u64>,
     /// Messages that are reserved for other sites.
     pub sites: Vec<SiteShare>,
+}
+
+/// The only consumer of a queue that gets messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SoleConsumerRow {
+    /// The id of its node.
+    pub node: u64,
+    /// Its number there.
+    pub number: u64,
+    /// Its tag.
+    pub tag: String,
+    /// Whether it has asked for that. Otherwise it is the single active consumer.
+    pub is_exclusive: bool,
 }
 
 /// The part of a queue that is reserved for another site.

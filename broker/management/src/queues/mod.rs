@@ -29,7 +29,7 @@ use crate::fields::{Field, Kind, Query, may};
 use crate::history::{self, Samples, Span};
 use crate::listing::{Extent, Listing, Page, document};
 use crate::local::{Told, ask_all, ask_each};
-use crate::model::LocalQueues;
+use crate::model::{LocalQueue, LocalQueues};
 use crate::policies::Definitions;
 use crate::{Api, ApiError, clients};
 
@@ -120,7 +120,8 @@ async fn measured_here(api: &Api, measure: shown::Measure) -> Measures {
 
 /// Asks every live node for the queues that it leads, or for those of them that are in `only`.
 pub(crate) async fn ask_led(api: &Api, authorization: &str, only: Option<&[QueueId]>) -> Arc<Told<LocalQueues>> {
-    let Some(queues) = only else {
+    // The ids are part of a path, whose length is limited.
+    let Some(queues) = only.filter(|queues| queues.len() <= PART) else {
         return api
             .listings
             .led
@@ -215,8 +216,7 @@ impl Shown {
             return shown;
         }
         let local = queue.assignment.leader.and_then(|leader| self.told.get(&leader.node)?.as_ref().ok()?.get(&id.0));
-        let (growth, stats) = local.map(|local| (local.growth, local.stats)).unwrap_or_default();
-        shown.extend(shown::counts(&row, growth, &stats));
+        shown.extend(shown::counts(&row, local.unwrap_or(&LocalQueue::default())));
         // Text and numbers can always be written as JSON.
         extend(&mut shown, serde_json::to_value(&row).unwrap_or_default());
         shown

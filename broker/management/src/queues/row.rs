@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_membership::catalog::{Queue, State, Takeover};
 use warren_policy::{Placement, Replicas};
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
-use warren_shard::step::{Lagging, QueueStatus, SiteStatus};
+use warren_shard::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer};
 
 use crate::Api;
 use crate::local::{DOWN, Told};
-use crate::model::{LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, UncleanRow};
+use crate::model::{LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow};
 
 /// This node's report about a queue that it leads.
 pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> LocalQueue {
@@ -31,6 +31,11 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
         rates: api.sampler.rates(status.queue),
         growth: api.sampler.growth(status.queue),
         stats: api.sampler.stats(status.queue),
+        sole_consumer: status.sole_consumer.map(|sole| {
+            let SoleConsumer { key, tag, is_exclusive } = *sole;
+            SoleConsumerRow { node: key.process.node.0, number: key.number, tag, is_exclusive }
+        }),
+        head_timestamp: status.head_timestamp,
         sites: status.sites.into_iter().map(share).collect(),
     }
 }

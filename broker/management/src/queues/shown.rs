@@ -8,7 +8,7 @@ use warren_shard::step::QueueStatus;
 
 use crate::clients::counted;
 use crate::json::shown;
-use crate::model::{QueueRow, QueueStats};
+use crate::model::{LocalQueue, QueueRow, QueueStats};
 use crate::policies::Definitions;
 use crate::sampler::Sampler;
 
@@ -56,9 +56,10 @@ pub(super) fn declared(
     map
 }
 
-/// Numbers and rates of the queue's messages. `growth` says how fast the numbers of ready and of
-/// unacknowledged ones change.
-pub(super) fn counts(row: &QueueRow, growth: [f64; 2], stats: &QueueStats) -> Map<String, Value> {
+/// Numbers and rates of the queue's messages, and what else its leader reports.
+pub(super) fn counts(row: &QueueRow, local: &LocalQueue) -> Map<String, Value> {
+    let LocalQueue { growth, stats, sole_consumer, head_timestamp, .. } = local;
+    let tag = |exclusive| sole_consumer.as_ref().filter(|sole| sole.is_exclusive == exclusive).map(|sole| &sole.tag);
     let (ready, unacked) = (row.ready, row.unacked);
     let messages = ready + unacked;
     // The leader knows only the bytes of all messages: the share of the ready ones is an estimate.
@@ -98,7 +99,8 @@ pub(super) fn counts(row: &QueueRow, growth: [f64; 2], stats: &QueueStats) -> Ma
         "messages_persistent": messages,
         "message_bytes": row.bytes, "message_bytes_ready": ready_bytes,
         "message_bytes_unacknowledged": row.bytes - ready_bytes.min(row.bytes), "message_bytes_persistent": row.bytes,
-        "head_message_timestamp": null, "exclusive_consumer_tag": null, "single_active_consumer_tag": null,
+        "head_message_timestamp": head_timestamp,
+        "exclusive_consumer_tag": tag(true), "single_active_consumer_tag": tag(false),
         "message_stats": message_stats,
     });
     if let Value::Object(counts) = counts { counts } else { Map::new() }

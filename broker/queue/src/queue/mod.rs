@@ -300,6 +300,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.keys()
     }
 
+    /// The single active consumer, or the one that has the queue exclusively.
+    #[must_use]
+    pub fn sole_consumer(&self) -> Option<K> {
+        self.consumers.sole()
+    }
+
     /// This many deliveries to the consumer were written to its socket.
     pub fn written(&mut self, key: &K, messages: u32) {
         self.consumers.written(key, messages);

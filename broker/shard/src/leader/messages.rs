@@ -114,6 +114,7 @@ impl Leader {
                     Ok(()) => ConsumeOutcome::Attached,
                     Err(_) => ConsumeOutcome::ExclusiveUse,
                 };
+                self.tags.note(&spec, &self.rules, queue);
                 self.left_unused = false;
                 let message = ToEntry::Consuming { consumer: spec.key, outcome };
                 self.outboxes.to(from).consuming.push(message);
@@ -283,6 +284,7 @@ impl Leader {
             // This cannot fail: consumers that were attached may stay, and two exclusive consumers
             // were never attached at the same time.
             let _ = queue.attach(spec.key, options(spec, &mut self.sites));
+            self.tags.note(spec, &self.rules, queue);
         }
         let claimed: BTreeMap<u64, u32> = held.iter().map(|held| (held.offset.0, held.count)).collect();
         for (offset, count) in queue.held_by(|key| key.process == from) {

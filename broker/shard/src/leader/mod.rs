@@ -7,7 +7,7 @@
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
-//! - `traces` notes what happens to messages, if a policy wants it
+//! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod closing;
 mod departed;
@@ -23,6 +23,7 @@ mod retry;
 mod ruling;
 mod schedule;
 mod supply;
+mod tags;
 mod traces;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -58,6 +59,7 @@ use questions::Questions;
 use reserving::number;
 use retry::Retries;
 use supply::Supply;
+use tags::Tags;
 use traces::{Traces, only};
 
 /// The wall clock may be set, so it is read again after this many milliseconds.
@@ -102,6 +104,7 @@ pub(crate) struct Leader {
     departed: Departed,
     retries: Retries,
     orders: Orders,
+    tags: Tags,
     /// The other sites that share the queue. The queue knows each by its index here.
     sites: Vec<Bytes>,
     /// Whether the last consumer seems to have left for good.
@@ -152,6 +155,7 @@ impl Leader {
             departed: Departed::default(),
             retries: Retries::default(),
             orders: Orders::default(),
+            tags: Tags::default(),
             sites: Vec::new(),
             left_unused: false,
             in_use: false,
@@ -575,6 +579,7 @@ impl Leader {
             && let Some(typical) = supply::typical_weight(queue, sample)
         {
             queue.weighed(typical);
+            self.supply.note_head(queue, sample);
         }
     }
 

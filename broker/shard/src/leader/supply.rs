@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use warren_amqp::Properties;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::{Message, SettleReason};
@@ -24,6 +25,8 @@ pub(crate) struct Supply {
     watermark: u64,
     /// Where to read a sample of the inherited messages, whose sizes are not known.
     unweighed: Option<Offset>,
+    /// The first inherited message and its property `timestamp`.
+    head: Option<(u64, u64)>,
     /// Live messages whose bodies are missing from the log.
     bodiless: Vec<Range<u64>>,
 }
@@ -81,6 +84,26 @@ impl Supply {
     pub(crate) fn unweighed(&mut self) -> Option<Offset> {
         self.unweighed.take()
     }
+
+    /// Notes the timestamp of the queue's first message, if it is in the sample.
+    pub(super) fn note_head(&mut self, queue: &Queue<ConsumerKey>, sample: &[Bytes]) {
+        let mut messages = sample.iter().filter_map(|entry| record::messages(entry).ok()).flatten();
+        let head = messages.find(|(offset, _)| Some(offset.0) == queue.head());
+        self.head = head.and_then(|(offset, message)| Some((offset.0, timestamp(&message)?)));
+    }
+
+    /// The property `timestamp` of the message that is delivered next. The disk is not read for it.
+    pub(crate) fn head_timestamp(&self, queue: &Queue<ConsumerKey>) -> Option<u64> {
+        let offset = queue.head()?;
+        match self.head {
+            Some((noted, timestamp)) if noted == offset => Some(timestamp),
+            _ => timestamp(&self.bodies.get(offset)?),
+        }
+    }
+}
+
+fn timestamp(message: &Message) -> Option<u64> {
+    Properties::parse(&message.properties).ok()?.timestamp()
 }
 
 /// The average size of a message in the sample, which begins at the first message of the queue or a
