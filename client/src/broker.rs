@@ -212,8 +212,7 @@ impl Broker {
                 (Some(answer), Some(answered))
             }
         };
-        let id = message.message_id().to_owned();
-        let sending = Sending { id, message: message.encode()?, patience, until, answer };
+        let sending = Sending { number: None, message: message.encode()?, patience, until, answer };
         let closed = || SendError::Connection(CLOSED.to_owned());
         match publishers[place].try_send(sending) {
             Ok(()) => {}

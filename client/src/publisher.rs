@@ -1,16 +1,16 @@
 //! A connection that publishes: many messages are under way at a time, and each sender is told what
 //! became of its own. After a lost connection everything that was not confirmed is sent again, in
-//! order, under the same ids.
+//! order, under the same numbers of its session. So a queue that has a message does not take it again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
-use warren_amqp::{Method, Payload, Properties, basic, confirm};
+use warren_amqp::{Method, Payload, Properties, Sequence, basic, confirm};
 use warren_connection::{CHANNEL, Client, ClientError};
 
 use crate::message::Encoded;
@@ -74,7 +74,8 @@ impl SendError {
 #[derive(Debug)]
 pub(crate) struct Sending {
     pub(crate) message: Encoded,
-    pub(crate) id: String,
+    /// Its number in the session, once it has been sent.
+    pub(crate) number: Option<u64>,
     /// How long it may take, and until when that is. One look at all messages now and then costs much
     /// less than a timer for each.
     pub(crate) patience: Duration,
@@ -112,6 +113,11 @@ pub(crate) struct Publisher {
     is_over: bool,
     window: usize,
     stats: Arc<Counters>,
+    /// The session, which outlives connections, and how many messages have numbers in it.
+    session: u128,
+    numbered: u64,
+    /// A buffer for properties with their number.
+    scratch: BytesMut,
     /// To be sent next.
     waiting: VecDeque<Sending>,
     /// By delivery tag, from `first_tag` on; `None` where the answer has come.
@@ -166,6 +172,9 @@ impl Publisher {
             is_over: false,
             window,
             stats,
+            session: rand::random(),
+            numbered: 0,
+            scratch: BytesMut::new(),
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
             first_tag: 1,
@@ -281,8 +290,9 @@ impl Publisher {
         let Method::ConfirmSelectOk(_) = client.call(CHANNEL, &confirm::Select::default()).await? else {
             return Err(client.unexpected("answer to confirm.select"));
         };
+        let resumes = client.server_properties().get(Sequence::OFFERED) == Some(true.into());
         loop {
-            self.fill(client);
+            self.fill(client, resumes);
             if self.is_over && self.waiting.is_empty() && self.unanswered == 0 && client.out.is_empty() {
                 return Ok(());
             }
@@ -312,8 +322,8 @@ impl Publisher {
         }
     }
 
-    /// Writes what the window has room for.
-    fn fill(&mut self, client: &mut Client) {
+    /// Writes what the window has room for. `resumes` says whether the broker knows sessions.
+    fn fill(&mut self, client: &mut Client, resumes: bool) {
         let frame_max = client.frame_max();
         let before = self.sent.len();
         while self.unanswered < if self.suspects > 0 { 1 } else { self.window } && client.out.len() < BACKLOG {
@@ -327,7 +337,13 @@ impl Publisher {
             let mandatory = sending.answer.is_some();
             let (exchange, routing_key) = (exchange.clone(), routing_key.clone());
             let publish = basic::Publish { exchange, routing_key, mandatory, ..Default::default() };
-            client.out.publish(CHANNEL, &publish, properties, body, frame_max);
+            let number = *sending.number.get_or_insert(self.numbered + 1);
+            self.numbered = self.numbered.max(number);
+            // Numbers are sent in ascending order, so the first one that is under way is the lowest.
+            let floor = self.sent.front().and_then(|first| first.as_ref()?.number).unwrap_or(number);
+            let sequence = Sequence { session: self.session, number, floor };
+            let numbered = (resumes && mandatory).then(|| sequence.write(properties, &mut self.scratch));
+            client.out.publish(CHANNEL, &publish, numbered.as_ref().unwrap_or(properties), body, frame_max);
             if !mandatory {
                 // It is not sent again: only its place is kept.
                 sending.message = Encoded::default();
@@ -346,8 +362,7 @@ impl Publisher {
                 Payload::Method(Method::BasicReturn(returned)) => self.returning = Some(returned),
                 Payload::Header(header) => {
                     let Some(returned) = self.returning.take() else { continue };
-                    let id = Properties::parse(&header.properties).ok().and_then(|properties| properties.message_id());
-                    self.returned(&returned, &id.unwrap_or_default());
+                    self.returned(&returned, &id_of(&header.properties));
                 }
                 _ => {}
             }
@@ -361,8 +376,8 @@ impl Publisher {
         let is_it = |sending: &Sending| {
             let message = &sending.message;
             sending.answer.is_some()
-                && id == sending.id.as_bytes()
                 && (&message.exchange, &message.routing_key) == (&to.exchange, &to.routing_key)
+                && id == &id_of(&message.properties)
         };
         let found = self.sent.iter_mut().flatten().find(|sending| is_it(sending));
         if let Some(answer) = found.and_then(|sending| sending.answer.take()) {
@@ -389,4 +404,8 @@ impl Publisher {
             self.first_tag += 1;
         }
     }
+}
+
+fn id_of(properties: &Bytes) -> Bytes {
+    Properties::parse(properties).ok().and_then(|properties| properties.message_id()).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! A connection is lost between a message and its confirm. The library sends the message again, and a
-//! queue that takes each one once has it once, however it was sent.
+//! A connection is lost between a message and its confirm. The library sends the message again, and its
+//! queue has it once, however it was sent.
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
@@ -107,6 +107,8 @@ impl Look {
     async fn take(&self, queue: &str) -> Vec<String> {
         let mut bodies = Vec::new();
         while let Some(got) = self.0.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await.unwrap() {
+            let headers = got.delivery.properties.headers().clone().unwrap_or_default();
+            assert!(!headers.contains_key("x-warren-sequence"), "{headers:?}");
             bodies.push(String::from_utf8(got.delivery.data.to_vec()).unwrap());
         }
         bodies
@@ -118,7 +120,7 @@ async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
     let node = broker::Node::start(POLICY);
     let wire = Wire::to(&node.uri).await;
     let broker = Broker::connect(&wire.uri).await.unwrap();
-    let topology = Topology::new().queue("packing").takes_once(Duration::from_secs(3600)).queue("questions");
+    let topology = Topology::new().queue("packing").queue("questions");
     let topology = topology.exchange("orders", "direct").bind("packing", "orders", "new").queue("prepared");
     let later = topology.exchange("later", "x-delayed-message").argument("x-delayed-type", "direct");
     broker.declare(&later.bind("packing", "later", "new")).await.unwrap();

@@ -10,7 +10,7 @@ python=$(./python.sh)
 
 export WARREN=$warren
 "$python" -m unittest conformance
-"$python" -m unittest guards hostile secured standby
+"$python" -m unittest guards hostile resuming secured standby
 "$python" forming.py
 "$python" released.py
 "$python" failover.py --messages "$messages" --gap 5

@@ -1,15 +1,38 @@
 //! The origin of a message from another site, as it travels between sites: in a header that the
 //! sending site adds for links that ask for it. The leader of the receiving queue removes the
-//! header before it stores the message (§4.8).
+//! header before it stores the message (§4.8). A publisher's session is an origin, too.
 
-use bytes::Bytes;
-use warren_amqp::{FieldTable, Properties, Value};
+use bytes::{Bytes, BytesMut};
+use warren_amqp::{FieldTable, Properties, Sequence, Value};
 use warren_replication::message::{Message, marked};
 use warren_replication::step::Origin;
 use warren_replication::types::{Offset, QueueId, RemoteQueue};
 
 /// The name of the header, and of the argument by which a consumer asks for it.
 pub const HEADER: &str = "x-warren-origin";
+
+/// What stands for the cluster in origins that are publishers' sessions. It is stored in logs.
+const PUBLISHERS: u64 = u64::from_be_bytes(*b"sessions");
+
+/// Whether this origin is a publisher's session, and no queue.
+pub(crate) const fn is_publisher(origin: &RemoteQueue) -> bool {
+    origin.cluster == PUBLISHERS
+}
+
+/// Removes the numbers that publishers gave these messages, and returns them as origins; nothing if no
+/// message has one.
+pub(crate) fn take_sequences(messages: &mut [(u64, Message)]) -> Vec<Option<Origin>> {
+    if messages.iter().all(|(_, message)| Sequence::read(&message.properties) == Ok(None)) {
+        return Vec::new();
+    }
+    let mut scratch = BytesMut::with_capacity(messages.iter().map(|(_, message)| message.properties.len()).sum());
+    let take = |(_, message): &mut (u64, Message)| {
+        let Sequence { session, number, floor } = Sequence::take(&mut message.properties, &mut scratch)?;
+        let queue = RemoteQueue { cluster: PUBLISHERS, name: (session >> 64) as u64, queue: QueueId(session as u64) };
+        Some(Origin { queue, sequence: number, floor })
+    };
+    messages.iter_mut().map(take).collect()
+}
 
 /// The identity of a queue of this cluster for other sites.
 #[must_use]

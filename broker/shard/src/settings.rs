@@ -23,6 +23,8 @@ pub struct Settings {
     /// The leader ends a session when its process has been gone for this long. Must be well above
     /// `confirm_timeout`, so that no client still waits for an old publish.
     pub session_linger: u64,
+    /// How many sessions of publishers a queue remembers at least, each for `session_linger`.
+    pub publisher_sessions: usize,
     /// How far the watermark is set ahead of the next message, in messages.
     pub watermark_ahead: u64,
     /// Bytes of message bodies that one queue keeps in memory, ready to deliver.
@@ -58,6 +60,7 @@ impl Default for Settings {
             confirm_timeout: 30_000_000,
             resend_after: 3_000_000,
             session_linger: 600_000_000,
+            publisher_sessions: 10_000,
             watermark_ahead: 8_192,
             queue_cache: 4 << 20,
             shard_cache: 64 << 20,

@@ -9,8 +9,8 @@ use warren_replication::replica::Replica;
 use warren_replication::step::{Origin, Proposal, Terms};
 use warren_replication::types::{Index, Offset, Process, RESTORES, RemoteQueue, Session};
 
-use crate::dedup_keys;
 use crate::leader::Log;
+use crate::{dedup_keys, origin};
 
 /// What is committed of a queue, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Contents {
             next: state.next_offset().0,
             live: state.live().clone(),
             entry: replica.locate(Offset(state.live().first_from(from).unwrap_or(from))),
-            source: state.sessions().origins().next().copied(),
+            source: state.sessions().origins().find(|queue| !origin::is_publisher(queue)).copied(),
             is_changing: replica.has_uncommitted(),
         })
     }

@@ -16,8 +16,8 @@ use super::unclean::Takeover;
 /// parameters that belong to no vhost. Version 3 adds the exchanges for the broker's events and
 /// log, and policies that trace messages. Version 4 adds pauses between retries, and publishes that
 /// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
-/// standby sites and leaders near the declaring client.
-pub const VERSION: u32 = 6;
+/// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
+pub const VERSION: u32 = 7;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
@@ -47,6 +47,12 @@ impl State {
     #[must_use]
     pub const fn reschedules(&self) -> bool {
         self.version >= 4
+    }
+
+    /// Whether every node that could lead a queue knows the sessions that publishers resume.
+    #[must_use]
+    pub const fn resumes_sessions(&self) -> bool {
+        self.version >= 7
     }
 
     /// Whether the arguments about retries are checked.

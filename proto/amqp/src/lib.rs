@@ -17,6 +17,7 @@ mod generated;
 mod method;
 mod out;
 mod properties;
+mod sequence;
 mod short_str;
 pub mod table;
 pub mod uri;
@@ -34,5 +35,6 @@ pub use generated::{
 pub use method::{Arguments, MethodId};
 pub use out::{Delivery, OutBuffer};
 pub use properties::{BASIC, ContentHeader, Properties, PropertiesBuilder, with_long_header};
+pub use sequence::{BadSequence, Sequence};
 pub use short_str::{ShortStr, TooLong};
 pub use table::{FieldArray, FieldTable, Value};

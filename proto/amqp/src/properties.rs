@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::table::FieldTable;
+use crate::table::{self, FieldTable};
 use crate::wire::{self, Cursor, WireError};
 
 /// Class `basic`, the only one with content.
@@ -248,39 +248,81 @@ impl Properties {
     }
 }
 
+/// Properties in wire form, split at their headers, so that one header can be changed while
+/// everything else is copied unread.
+pub(crate) struct Split<'a> {
+    flags: u16,
+    before: &'a [u8],
+    headers: &'a [u8],
+    behind: &'a [u8],
+}
+
+impl<'a> Split<'a> {
+    /// `None` if the properties end too early.
+    pub(crate) fn of(wire: &'a [u8]) -> Option<Self> {
+        let (flags, list) = wire.split_first_chunk()?;
+        let flags = u16::from_be_bytes(*flags);
+        let mut begin = 0;
+        for slot in [Slot::ContentType, Slot::ContentEncoding] {
+            if flags & slot.flag() != 0 {
+                begin += 1 + usize::from(*list.get(begin)?);
+            }
+        }
+        let (before, rest) = list.split_at_checked(begin)?;
+        if flags & Slot::Headers.flag() == 0 {
+            return Some(Self { flags, before, headers: &[], behind: rest });
+        }
+        let (length, rest) = rest.split_first_chunk()?;
+        let (headers, behind) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+        Some(Self { flags, before, headers, behind })
+    }
+
+    /// The value of a header in wire form, beginning with the letter of its type.
+    pub(crate) fn header(&self, name: &str) -> Option<&'a [u8]> {
+        self.headers.get(table::find(self.headers, name)?)?.get(1 + name.len()..)
+    }
+
+    /// The properties without any header of this name, or with this value in wire form for it. They
+    /// are written into `scratch`, so that many messages share an allocation.
+    pub(crate) fn with(&self, name: &str, value: Option<&[u8]>, scratch: &mut BytesMut) -> Bytes {
+        let added = value.map_or(0, |value| 1 + name.len() + value.len());
+        scratch.reserve(2 + self.before.len() + 4 + self.headers.len() + added + self.behind.len());
+        scratch.put_u16(self.flags | Slot::Headers.flag());
+        scratch.put_slice(self.before);
+        let table = scratch.len();
+        scratch.put_u32(0);
+        let mut rest = self.headers;
+        while let Some(field) = table::find(rest, name) {
+            scratch.put_slice(&rest[..field.start]);
+            rest = &rest[field.end..];
+        }
+        scratch.put_slice(rest);
+        if let Some(value) = value {
+            wire::put_short_bytes(scratch, name.as_bytes());
+            scratch.put_slice(value);
+        }
+        match u32::try_from(scratch.len() - table - 4).unwrap_or(u32::MAX) {
+            0 => {
+                scratch.truncate(table);
+                scratch[..2].copy_from_slice(&(self.flags & !Slot::Headers.flag()).to_be_bytes());
+            }
+            length => scratch[table..table + 4].copy_from_slice(&length.to_be_bytes()),
+        }
+        scratch.put_slice(self.behind);
+        scratch.split().freeze()
+    }
+}
+
 /// Adds a header with a long value to properties in wire form (as in
 /// [`ContentHeader::properties`]), in place of any header of that name. Everything else is copied
 /// unchanged. The result is written into `scratch`, so that many messages share an allocation.
 ///
 /// # Errors
-/// If the properties are malformed, as far as they are read.
+/// If the properties end before their headers do.
 pub fn with_long_header(wire: &Bytes, name: &str, number: i64, scratch: &mut BytesMut) -> Result<Bytes, WireError> {
-    let mut from = Cursor::new(wire);
-    let flags = from.u16()?;
-    for slot in [Slot::ContentType, Slot::ContentEncoding] {
-        if flags & slot.flag() != 0 {
-            let length = from.u8()?;
-            from.skip(usize::from(length))?;
-        }
-    }
-    let begin = from.position();
-    let mut headers = if flags & Slot::Headers.flag() == 0 { FieldTable::default() } else { from.table()? };
-    if headers.get(name).is_some() {
-        headers = headers.iter().filter(|(key, _)| key != name.as_bytes()).collect();
-    }
-    let rest = from.rest();
-    let known = headers.as_bytes();
-    let added = 1 + name.len().min(255) + 1 + 8;
-    scratch.reserve(begin + 4 + known.len() + added + rest.len());
-    scratch.put_u16(flags | Slot::Headers.flag());
-    scratch.put_slice(wire.get(2..begin).unwrap_or_default());
-    scratch.put_u32(u32::try_from(known.len() + added).map_err(|_| WireError::Truncated)?);
-    scratch.put_slice(known);
-    wire::put_short_bytes(scratch, name.as_bytes());
-    scratch.put_u8(b'l');
-    scratch.put_i64(number);
-    scratch.put_slice(&rest);
-    Ok(scratch.split().freeze())
+    let mut value = [b'l'; 9];
+    value[1..].copy_from_slice(&number.to_be_bytes());
+    Ok(Split::of(wire).ok_or(WireError::Truncated)?.with(name, Some(&value), scratch))
 }
 
 /// Properties to be encoded. Strings are cut off after 255 octets.
@@ -306,7 +348,7 @@ pub struct PropertiesBuilder {
 impl PropertiesBuilder {
     /// Encodes the flags and the property list.
     pub fn encode(&self) -> Bytes {
-        let mut to = BytesMut::with_capacity(64);
+        let mut to = BytesMut::with_capacity(96 + self.headers.as_ref().map_or(0, |headers| headers.as_bytes().len()));
         to.put_u16(0);
         let mut flags = 0;
         for slot in Slot::ALL {

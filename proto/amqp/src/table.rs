@@ -213,7 +213,9 @@ impl FieldTable {
 
     /// The first field with this name.
     pub fn get(&self, name: &str) -> Option<Value> {
-        self.iter().find(|(key, _)| key == name.as_bytes()).map(|(_, value)| value)
+        let mut from = Cursor::new(&self.0);
+        from.skip(find(&self.0, name)?.start + 1 + name.len()).ok()?;
+        Value::decode(&mut from).ok()
     }
 
     /// The fields in order. Names are usually text, but this is not checked.
@@ -293,6 +295,20 @@ impl fmt::Debug for FieldTable {
 impl fmt::Debug for FieldArray {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+/// Where the first field of this name stands in a table in wire form, with name and value.
+pub(crate) fn find(wire: &[u8], name: &str) -> Option<std::ops::Range<usize>> {
+    let mut rest = wire;
+    loop {
+        let begin = wire.len() - rest.len();
+        let (&length, behind) = rest.split_first()?;
+        let (key, value) = behind.split_at_checked(usize::from(length))?;
+        rest = check_value(value, 0).ok()?;
+        if key == name.as_bytes() {
+            return Some(begin..wire.len() - rest.len());
+        }
     }
 }
 

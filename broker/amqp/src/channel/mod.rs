@@ -84,7 +84,7 @@ pub struct Channel {
     parked: VecDeque<Parked>,
     /// The streams that the channel consumes from, with their names for error texts.
     streams: FxHashMap<QueueId, String>,
-    /// A buffer for the properties of messages from streams.
+    /// A buffer for properties whose headers are changed.
     scratch: bytes::BytesMut,
     /// The last declared queue: an empty queue name means this one.
     last_queue: String,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_amqp::{ReplyCode, ShortStr, basic};
+use warren_amqp::{ReplyCode, Sequence, ShortStr, basic};
 use warren_broker::direct::Address;
 use warren_broker::operations::{Destinations, Publishing};
 use warren_broker::routing::copies;
@@ -97,7 +97,8 @@ impl Channel {
         }
         ctx.replies.extend(replies.into_iter().map(|address| {
             let shown = copies::shown(&message.properties);
-            let properties = shown.unwrap_or_else(|| message.properties.clone());
+            let mut properties = shown.unwrap_or_else(|| message.properties.clone());
+            Sequence::take(&mut properties, &mut self.scratch);
             (address, Message { properties, ..message.clone() })
         }));
         let before = (self.confirms.waiting(), self.confirms.weight());

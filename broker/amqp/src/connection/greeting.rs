@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use warren_amqp::{FieldTable, Value};
+use warren_amqp::{FieldTable, Sequence, Value};
 use warren_broker::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, says};
 use warren_broker::sites::DRAINED;
 
@@ -23,8 +23,9 @@ const BROKER_VERSION: &str = "broker_version";
 const REMEMBERED: Duration = Duration::from_secs(300);
 
 /// The server properties in `connection.start`. `drained` says whether this site's clients are
-/// turned away, and `to_early_link` whether the client may be a link of an early version.
-pub(super) fn server_properties(settings: &Settings, drained: bool, to_early_link: bool) -> FieldTable {
+/// turned away, `resumes` whether all nodes know publishers' sessions, and `to_early_link` whether the
+/// client may be a link of an early version.
+pub(super) fn server_properties(settings: &Settings, drained: bool, resumes: bool, to_early_link: bool) -> FieldTable {
     let capabilities = [
         "publisher_confirms",
         "exchange_exchange_bindings",
@@ -48,6 +49,7 @@ pub(super) fn server_properties(settings: &Settings, drained: bool, to_early_lin
         ("platform", Value::text(format!("Rust on {}", std::env::consts::OS))),
         ("information", Value::from("Licensed under the Apache License 2.0")),
         (DRAINED, Value::from(drained)),
+        (Sequence::OFFERED, Value::from(resumes)),
     ])
 }
 
@@ -82,7 +84,7 @@ mod tests {
     #[test]
     fn a_warren_is_known_by_its_own_name_whatever_it_says_for_clients() {
         let says = |product| FieldTable::from([("product", Value::from(product)), ("version", Value::from("1.0.0"))]);
-        assert!(is_warren(&server_properties(&Settings::default(), false, false)));
+        assert!(is_warren(&server_properties(&Settings::default(), false, true, false)));
         assert!(is_warren(&says("Warren")), "an early version");
         assert!(!is_warren(&says("RabbitMQ")));
     }

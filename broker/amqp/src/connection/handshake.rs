@@ -281,6 +281,7 @@ fn unexpected(method: &Method, state: &str) -> Refused {
 /// The `connection.start` for this client, and whether it says that this site is drained.
 fn start(server: &AmqpServer, peer: &Peer) -> (connection::Start, bool) {
     let drained = !sites::drained(&server.broker.catalog()).is_empty();
+    let resumes = server.broker.catalog().resumes_sessions();
     let (certified, early_link) = match peer {
         Peer::Client(caller) => (caller.certified.is_some(), server.early_links.may_be(caller.address.ip())),
         Peer::Link => (false, false),
@@ -288,7 +289,7 @@ fn start(server: &AmqpServer, peer: &Peer) -> (connection::Start, bool) {
     let start = connection::Start {
         version_major: 0,
         version_minor: 9,
-        server_properties: greeting::server_properties(&server.settings, drained, early_link),
+        server_properties: greeting::server_properties(&server.settings, drained, resumes, early_link),
         mechanisms: Bytes::from_static(auth::mechanisms(certified).as_bytes()),
         locales: Bytes::from_static(b"en_US"),
     };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tracing::debug;
 use warren_amqp::table::MAX_DEPTH;
 use warren_amqp::wire::WireError;
-use warren_amqp::{Properties, ShortStr};
+use warren_amqp::{Properties, Sequence, ShortStr};
 use warren_membership::catalog::Verb;
 use warren_replication::types::QueueId;
 use warren_shard::{notify, order};
@@ -48,7 +48,7 @@ pub struct Destinations {
 /// because publishers tend to repeat them.
 #[derive(Debug, Default)]
 pub struct Publisher {
-    checked: Bytes,
+    checked: Vec<u8>,
     /// [`Routes::renewals`] when they were checked.
     renewals: u64,
     asks: Asks,
@@ -90,7 +90,7 @@ impl Publisher {
             (self.asks, self.renewals) = (asks, routes.renewals());
             // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
             // with flags, so the first ones never equal the empty initial value and are always checked.
-            self.checked = Bytes::copy_from_slice(&properties);
+            properties[..].clone_into(&mut self.checked);
         }
         if self.asks.order {
             orders::check(&cluster.catalog(), &access.vhost, exchange.as_str(), &properties)?;
@@ -172,8 +172,8 @@ fn parse(properties: &Bytes) -> Result<Properties, OperationError> {
     })
 }
 
-/// Checks that the properties can be decoded, that the expiration, the delivery mode and the wish for
-/// notices are valid, and that the user id is the user's own, unless this user may impersonate others.
+/// Checks that the properties can be decoded, that the expiration, the delivery mode, the sequence and the
+/// wish for notices are valid, and that the user id is the user's own, unless this user may impersonate others.
 fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> bool) -> Result<Asks, OperationError> {
     let properties = parse(properties)?;
     if let Some(expiration) = properties.expiration() {
@@ -196,6 +196,7 @@ fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> 
         }
         _ => {}
     }
+    Sequence::read(properties.as_bytes()).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
     let wish = properties.headers().map(|headers| notify::read(&headers)).transpose();
     let wish = wish.map_err(|text| OperationError::PreconditionFailed(text.to_owned()))?;
     Ok(Asks {

@@ -7,11 +7,10 @@ use std::collections::VecDeque;
 
 use warren_queue::{Overflow, Reason, Rules};
 use warren_replication::message::Message;
-use warren_replication::step::{Origin, Proposal, Terms};
-use warren_replication::types::{RemoteQueue, Session};
+use warren_replication::step::Terms;
 
 use super::{Leader, Log};
-use crate::{dedup_keys, origin, standby};
+use crate::{dedup_keys, standby};
 
 /// Publishes that are proposed and not committed yet.
 #[derive(Debug, Default)]
@@ -95,35 +94,4 @@ impl Leader {
         }
         self.bury(dead, Reason::MaxLength, log);
     }
-}
-
-/// The origins of messages that a link brings from another site; for other publishers nothing is
-/// read. When a queue there was deleted and created again under the same name, the origins of the
-/// old queue are forgotten here.
-pub(crate) fn origins(session: Session, messages: &mut [(u64, Message)], log: &mut Log<'_>) -> Vec<Option<Origin>> {
-    if !session.brings_origins() {
-        return Vec::new();
-    }
-    let origins = origin::take(messages);
-    let mut last = None;
-    for Origin { queue, .. } in origins.iter().flatten() {
-        if last != Some(queue) && log.queue_state().sessions().origin(queue).is_none() {
-            let outdated: Vec<RemoteQueue> = log.queue_state().sessions().outdated(queue).copied().collect();
-            for queue in outdated {
-                log.propose(Proposal::EndOrigin(queue));
-            }
-        }
-        last = Some(queue);
-    }
-    origins
-}
-
-/// Adds the origins to the terms.
-pub(crate) fn with_origins(terms: Option<Box<Terms>>, origins: Vec<Option<Origin>>) -> Option<Box<Terms>> {
-    if origins.is_empty() {
-        return terms;
-    }
-    let mut terms = terms.unwrap_or_default();
-    terms.origins = origins;
-    Some(terms)
 }

@@ -12,7 +12,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::{Offset, Process};
 
 use super::questions::Question;
-use super::{Leader, Log, only, options, origins, with_origins};
+use super::{Leader, Log, only, options, with_origins};
 use crate::cluster_view::ClusterView;
 use crate::step::TraceEvent;
 use crate::takeover::Waits;
@@ -26,7 +26,7 @@ impl Leader {
             ToLeader::Publish { .. } if self.is_closed() => {}
             ToLeader::Publish { session, floor, prev, mut messages } => {
                 self.traces.received(session, &messages);
-                let origins = origins(session, &mut messages, log);
+                let origins = self.origins.take(session, &mut messages, log);
                 let terms = with_origins(self.terms(&messages, log), origins);
                 let weighs = self.weighs_publishes();
                 let bodies = if weighs { messages.iter().map(|(_, m)| m.body.len() as u64).sum() } else { 0 };

@@ -3,6 +3,7 @@
 //!
 //! - `messages` handles what entry nodes say, at once or when it is allowed
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
+//! - `origins` recognizes publishes that come again over another connection
 //! - `supply` keeps the next bodies ready, `moves` lists what moves to other queues
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
@@ -17,6 +18,7 @@ mod log;
 mod messages;
 mod moves;
 mod orders;
+mod origins;
 mod questions;
 mod reserving;
 mod retry;
@@ -50,11 +52,11 @@ use crate::takeover::{Takeover, Waits};
 use closing::Closed;
 pub(crate) use departed::Departed;
 use gate::Gate;
-pub(crate) use gate::{origins, with_origins};
 use intake::Intake;
 pub(crate) use log::Log;
 use moves::Moves;
 use orders::Orders;
+pub(crate) use origins::{Origins, with_origins};
 use questions::Questions;
 use reserving::number;
 use retry::Retries;
@@ -102,6 +104,7 @@ pub(crate) struct Leader {
     askers: FxHashMap<u64, Vec<Process>>,
     questions: Questions,
     departed: Departed,
+    origins: Origins,
     retries: Retries,
     orders: Orders,
     tags: Tags,
@@ -153,6 +156,7 @@ impl Leader {
             askers: FxHashMap::default(),
             questions: Questions::default(),
             departed: Departed::default(),
+            origins: Origins::default(),
             retries: Retries::default(),
             orders: Orders::default(),
             tags: Tags::default(),
@@ -442,6 +446,7 @@ impl Leader {
         auto_delete: bool,
     ) -> Option<CatalogRequest> {
         self.departed.end_sessions(log, cluster);
+        self.origins.end_silent(log, cluster.settings);
         self.supply.settle_bodiless(log);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {

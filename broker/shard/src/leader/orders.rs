@@ -15,7 +15,7 @@ use warren_replication::message::{Message, SettleReason};
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::types::{NodeId, Offset, Session};
 
-use super::{Leader, Log, only};
+use super::{Leader, Log, only, with_origins};
 use crate::cluster_view::ClusterView;
 use crate::order::{self, Order, Taken};
 use crate::step::TraceEvent;
@@ -139,13 +139,13 @@ impl Leader {
     ) {
         let Some(queue) = &mut self.queue else { return };
         let targets = self.intake.schedule.waiting(queue, &id);
-        let (message, terms) = if targets.is_empty() {
-            (message, Some(Box::new(Terms { room: Some((0, 0)), ..Terms::default() })))
-        } else {
-            (Taken { order, targets: targets.clone() }.write(), None)
-        };
-        let offset = log.replica.next_offset().0;
-        let messages = vec![(sequence, message)];
+        let mut messages = vec![(sequence, message)];
+        let origins = self.origins.take(session, &mut messages, log);
+        let refusal = targets.is_empty().then(|| Box::new(Terms { room: Some((0, 0)), ..Terms::default() }));
+        if refusal.is_none() {
+            messages = vec![(sequence, Taken { order, targets: targets.clone() }.write())];
+        }
+        let (terms, offset) = (with_origins(refusal, origins), log.replica.next_offset().0);
         let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
         self.questions.publishing(session, entry);
         if log.replica.next_offset().0 == offset {

@@ -24,7 +24,7 @@ use warren_replication::types::{Clock, Epoch, Index, Moment, NodeId, Offset, Pro
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
-use crate::leader::{Departed, Log, origins, with_origins};
+use crate::leader::{Departed, Log, Origins, with_origins};
 use crate::outbox::Outboxes;
 use crate::settings::Settings;
 use crate::step::Totals;
@@ -54,6 +54,7 @@ pub(crate) struct Stream {
     /// entry node sends each consumer and open request only once.
     waiting: VecDeque<(Process, ToLeader)>,
     departed: Departed,
+    origins: Origins,
     /// When retention was last checked, and whether the log has grown since.
     looked: Option<Moment>,
     grown: bool,
@@ -83,6 +84,7 @@ impl Stream {
             held_back: Vec::new(),
             waiting: VecDeque::new(),
             departed: Departed::default(),
+            origins: Origins::default(),
             looked: None,
             grown: true,
             kept_from: 0,
@@ -153,7 +155,7 @@ impl Stream {
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(standby::refusal()) });
             }
             ToLeader::Publish { session, floor, prev, mut messages } => {
-                let origins = origins(session, &mut messages, log);
+                let origins = self.origins.take(session, &mut messages, log);
                 let terms = dedup_keys::asks(&self.rules).then(|| {
                     let mut terms = Box::<Terms>::default();
                     dedup_keys::terms(&self.rules, &messages, &mut terms);
@@ -291,6 +293,7 @@ impl Stream {
     /// Does everything that is possible now.
     pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
         self.departed.end_sessions(log, cluster);
+        self.origins.end_silent(log, cluster.settings);
         if self.readers.is_none() {
             return;
         }

@@ -507,3 +507,27 @@ fn what_comes_back_from_a_backup_says_that_it_may_have_been_delivered() {
         assert_eq!(found(&heard), Some((Offset(0), true, Bytes::from_static(b"old"))), "epochs {before}, {epoch}");
     }
 }
+
+#[test]
+fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
+    let settings = Settings { publisher_sessions: 2, ..Settings::default() };
+    let mut node = Node::with(settings.clone());
+    // Sends the first message of each session, and says how many messages there are then.
+    let send = |node: &mut Node, sessions: &[u128]| {
+        for &session in sessions {
+            let mut publish = node.publishing(&[b"a"]);
+            let Local::Publish { messages, .. } = &mut publish else { panic!("{publish:?}") };
+            let sequence = warren_amqp::Sequence { session, number: 1, floor: 1 };
+            messages[0].1.properties = sequence.write(&Bytes::from_static(&[0, 0]), &mut Default::default());
+            node.say([publish]);
+            node.sync();
+        }
+        node.shard.replica(QUEUE).unwrap().queue_state().live().len()
+    };
+    assert_eq!(send(&mut node, &[1, 2, 1]), 2);
+    assert_eq!(send(&mut node, &[3, 1]), 3, "the one that was silent for longest makes room");
+    assert_eq!(send(&mut node, &[2]), 4);
+    node.now = node.now.plus_micros(settings.session_linger);
+    assert_eq!(send(&mut node, &[2]), 4);
+    assert_eq!(node.shard.replica(QUEUE).unwrap().queue_state().sessions().origins().count(), 1);
+}

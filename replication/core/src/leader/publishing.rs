@@ -1,7 +1,5 @@
 //! Which published messages a leader accepts, and which it refuses (§4.8).
 
-use std::collections::BTreeMap;
-
 use super::Leader;
 use crate::message::Message;
 use crate::mutation::{self, Mutation};
@@ -9,7 +7,7 @@ use crate::record;
 use crate::replica_state::ReplicaState;
 use crate::session::{Sequence, SessionTable};
 use crate::step::{Action, Origin, Terms};
-use crate::types::{RemoteQueue, Session};
+use crate::types::Session;
 
 impl Terms {
     /// Reserves room for the message. If there is none, returns whether the refused message is
@@ -26,24 +24,12 @@ impl Terms {
     }
 }
 
-/// Messages from other sites that were taken in this proposal: the place of each in its queue
-/// there, with the floor that was sent along.
-#[derive(Debug, Default)]
-struct Arrivals(BTreeMap<(RemoteQueue, u64), u64>);
-
-impl Arrivals {
-    /// Whether the message from this place was taken before.
-    fn holds(&self, origin: &Origin, appended: &mut SessionTable) -> bool {
-        // The order says nothing here: a message that was first refused or routed elsewhere may
-        // still arrive after later ones.
-        let known = appended.enter_origin(origin.queue, origin.floor).look_up(origin.sequence);
-        let known = matches!(known, Sequence::Taken | Sequence::Settled);
-        known || self.0.contains_key(&(origin.queue, origin.sequence))
-    }
-
-    fn add(&mut self, origin: Option<Origin>) {
-        self.0.extend(origin.map(|origin| ((origin.queue, origin.sequence), origin.floor)));
-    }
+/// Whether the message from this place was taken before.
+fn has_arrived(origin: &Origin, appended: &mut SessionTable) -> bool {
+    // The order says nothing here: a message that was first refused or routed elsewhere may still
+    // arrive after later ones.
+    let known = appended.enter_origin(origin.queue, origin.floor).look_up(origin.sequence);
+    matches!(known, Sequence::Taken | Sequence::Settled)
 }
 
 impl Leader {
@@ -64,7 +50,7 @@ impl Leader {
         let mut refused = Vec::new();
         let mut again = None;
         let mut taken_keys = Vec::new();
-        let mut arrivals = Arrivals::default();
+        let mut arrivals = Vec::new();
         let time = state.wall.max(state.log.time());
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
             match taken.look_up(sequence) {
@@ -93,7 +79,7 @@ impl Leader {
                             && (state.queue_state.keys().holds(*key, time) || self.keys.holds(*key, time))
                     };
                     let origin = terms.as_ref().and_then(|terms| terms.origins.get(nth).copied().flatten());
-                    let arrived = origin.is_some_and(|origin| arrivals.holds(&origin, &mut self.appended));
+                    let arrived = origin.is_some_and(|origin| has_arrived(&origin, &mut self.appended));
                     if arrived || keys.iter().any(known) {
                         taken.take(sequence, sequence);
                         self.builder.duplicate(session, floor, sequence);
@@ -107,7 +93,10 @@ impl Leader {
                             self.keys.insert(key, until);
                             taken_keys.push((key, until));
                         }
-                        arrivals.add(origin);
+                        if let Some(Origin { queue, sequence, floor }) = origin {
+                            self.appended.arrived(queue, floor, &[(sequence, sequence)]);
+                            arrivals.push((queue, sequence, floor));
+                        }
                         self.builder.publish(session, floor, sequence, message);
                     }
                 }
@@ -117,8 +106,8 @@ impl Leader {
         *self.appended.enter(session, floor) = taken;
         // These records go into the entry that holds the messages, so that both are kept or neither
         // is.
-        for ((queue, sequence), floor) in arrivals.0 {
-            self.appended.arrived(queue, floor, &[(sequence, sequence)]);
+        arrivals.sort_unstable();
+        for (queue, sequence, floor) in arrivals {
             self.builder.arrived(queue, floor, sequence);
         }
         if !taken_keys.is_empty() {
