@@ -1,12 +1,14 @@
 //! The incoming connections of a node's gRPC servers.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,7 +20,8 @@ use crate::{Keys, Stranger, Stream, Trust};
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// How long somebody may take to show a certificate.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How many may do so at a time. Others wait to be accepted.
+/// How many may do so at a time. The slowest makes room for the next, so that strangers who
+/// connect and say nothing keep no node out.
 const HANDSHAKES: usize = 256;
 /// The first octet of a TLS connection: a handshake record.
 const TLS: u8 = 22;
@@ -29,7 +32,7 @@ const TLS: u8 = 22;
 #[must_use]
 pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Result<Stream>> {
     let (taken, connections) = mpsc::channel(1);
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let mut handshakes = VecDeque::<JoinHandle<()>>::new();
     tokio::spawn(async move {
         loop {
             let accepted = tokio::select! {
@@ -52,16 +55,20 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                 let _ = taken.send(Ok(Stream::Plain(stream))).await;
                 continue;
             };
-            // The semaphore is never closed.
-            let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { return };
+            handshakes.retain(|handshake| !handshake.is_finished());
+            if handshakes.len() >= HANDSHAKES
+                && let Some(slowest) = handshakes.pop_front()
+            {
+                slowest.abort();
+                // Its socket is closed then.
+                let _ = slowest.await;
+            }
             let (taken, trust) = (taken.clone(), trust.clone());
-            tokio::spawn(async move {
-                let met = timeout(HANDSHAKE, meet(stream, from, &keys, &trust)).await;
-                drop(permit);
-                if let Ok(Some(stream)) = met {
+            handshakes.push_back(tokio::spawn(async move {
+                if let Ok(Some(stream)) = timeout(HANDSHAKE, meet(stream, from, &keys, &trust)).await {
                     let _ = taken.send(Ok(stream)).await;
                 }
-            });
+            }));
         }
     });
     ReceiverStream::new(connections)
@@ -157,6 +164,19 @@ mod tests {
         }
         assert!(a.strangers.knows([127, 0, 0, 1].into(), Stranger::HasAnother));
         assert!(a.strangers.knows([127, 0, 0, 1].into(), Stranger::HasNone));
+    }
+
+    #[tokio::test]
+    async fn silent_strangers_keep_no_node_out() {
+        let (listener, ours) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), trust("a", false));
+        let address = listener.local_addr().unwrap().to_string();
+        let mut connections = connections(listener, ours.clone());
+        let mut strangers = Vec::new();
+        for _ in 0..HANDSHAKES + 10 {
+            strangers.push(TcpStream::connect(&address).await.unwrap());
+        }
+        let _node = timeout(HANDSHAKE / 2, crate::dial(&address, &ours)).await.unwrap().unwrap();
+        assert!(matches!(connections.next().await, Some(Ok(Stream::Sealed(_)))));
     }
 
     #[tokio::test]
