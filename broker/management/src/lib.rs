@@ -423,10 +423,10 @@ impl Management {
         }
     }
 
-    /// Adds what the other nodes ask to the gRPC services that they use.
+    /// What the other nodes ask, for the server of their gRPC services.
     #[must_use]
-    pub fn beside(&self, services: tonic::service::Routes) -> tonic::service::Routes {
-        local::beside(services, routes::router(self.0.clone()))
+    pub fn for_nodes(&self) -> tonic::service::Routes {
+        local::beside(tonic::service::Routes::default(), routes::router(self.0.clone()))
     }
 }
 

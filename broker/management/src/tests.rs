@@ -706,8 +706,7 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
         let management = Management::new(Arc::clone(&served.cluster) as Arc<dyn super::Cluster>, trust.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let server =
-            tonic::transport::Server::builder().add_routes(management.beside(tonic::service::Routes::default()));
+        let server = tonic::transport::Server::builder().add_routes(management.for_nodes());
         tokio::spawn(server.serve_with_incoming(warren_trust::connections(listener, trust.clone())));
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
         let channel = channel.connect_with_connector_lazy(warren_trust::dialer(&trust));

@@ -227,11 +227,10 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
 
     let link_config = LinkConfig { trust: trust.clone(), ..LinkConfig::new(membership.process(), cluster) };
     let links = Links::new(
-        link_config.clone(),
+        link_config,
         Arc::new(PeerEvents::new(shards.clone(), membership.clone(), Arc::clone(&node.direct))),
     );
-    let server = warren_broker::peer::server(&link_config).add_routes(management.beside(links.service()));
-    let peer_server = tokio::spawn(server.serve_with_incoming(warren_trust::connections(peer, trust.clone())));
+    let peer_server = tokio::spawn(links.clone().serve(peer, management.for_nodes()));
     links.dial(membership.peers());
     // This is the only place that sets it.
     let _ = node.links.set(links.clone());

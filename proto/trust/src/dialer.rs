@@ -19,11 +19,15 @@ pub fn dialer(
     let trust = trust.clone();
     service_fn(move |to: Uri| {
         let trust = trust.clone();
-        async move { dial(&to, &trust).await.map(TokioIo::new) }
+        async move { dial(to.authority().ok_or(io::ErrorKind::InvalidInput)?.as_str(), &trust).await.map(TokioIo::new) }
     })
 }
 
-async fn dial(to: &Uri, trust: &Trust) -> io::Result<Stream> {
+/// Connects to the node at this `host:port`.
+///
+/// # Errors
+/// It cannot be reached, or does not have the same secret.
+pub async fn dial(to: &str, trust: &Trust) -> io::Result<Stream> {
     let stream = connect(to).await?;
     let Some(keys) = trust.keys() else { return Ok(Stream::Plain(stream)) };
     let at = stream.peer_addr()?;
@@ -39,9 +43,8 @@ async fn dial(to: &Uri, trust: &Trust) -> io::Result<Stream> {
     }
 }
 
-async fn connect(to: &Uri) -> io::Result<TcpStream> {
-    let address = to.authority().ok_or(io::ErrorKind::InvalidInput)?;
-    let stream = TcpStream::connect(address.as_str()).await?;
+async fn connect(to: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(to).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

@@ -31,7 +31,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use warren_tls::Changes;
 
 pub use datagrams::{Datagrams, Opened};
-pub use dialer::dialer;
+pub use dialer::{dial, dialer};
 pub use listener::connections;
 pub use secret::draw;
 pub use strangers::{Stranger, Strangers};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
@@ -29,6 +29,17 @@ pub(crate) fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
 }
 
 impl Stream {
+    /// Waits for the next octet and leaves it unread. `None` if the connection ends first.
+    pub async fn peek(&mut self) -> Option<u8> {
+        match self {
+            Self::Plain(stream) => {
+                let mut first = [0];
+                (stream.peek(&mut first).await.ok()? > 0).then_some(first[0])
+            }
+            Self::Sealed(stream) => stream.fill_buf().await.ok()?.first().copied(),
+        }
+    }
+
     pub(crate) fn sealed(mut stream: TlsStream<BufReader<TcpStream>>) -> Self {
         match &mut stream {
             TlsStream::Client(stream) => stream.get_mut().1.set_buffer_limit(Some(AT_ONCE)),

@@ -1,72 +1,75 @@
 //! The peers' streams to this node: checks their hello, and passes their messages to the shards.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
-use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::time::timeout;
-use tokio_stream::Stream;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
-use warren_peer::link::{Hello, LinkAnswer, Turn, link_server};
+use tokio::sync::{Semaphore, watch};
+use tonic::Status;
+use warren_peer::link::{Hello, LinkAnswer, Turn};
 use warren_peer::{direct, messages};
-use warren_replication::types::{NodeId, Process};
+use warren_replication::types::Process;
 
-use super::state::Taken;
+use super::state::{Stale, Taken};
 use super::{Inner, PROTOCOL};
 
-/// The service that peers dial.
-pub(super) struct LinkService {
+/// A peer's stream to this node. Dropping it reports its end.
+pub(super) struct Incoming {
     links: Arc<Inner>,
+    from: Process,
+    stream: u64,
+    changed: watch::Receiver<()>,
+    /// Bounds what may wait in the shards' mailboxes.
+    window: Arc<Semaphore>,
 }
 
-impl LinkService {
-    pub(super) fn new(links: Arc<Inner>) -> Self {
-        Self { links }
+impl Incoming {
+    /// Accepts a stream by its first turn, and returns it with the answer to that.
+    pub(super) fn admit(links: Arc<Inner>, first: Turn) -> Result<(Self, LinkAnswer), Status> {
+        let hello = first.hello.ok_or_else(|| Status::invalid_argument("the first turn is not a hello"))?;
+        let from = check(&hello, &links)?;
+        let (stream, changed) =
+            links.peers.greeted(from).map_err(|stale| Status::failed_precondition(stale.to_string()))?;
+        let welcome = LinkAnswer { welcome: Some(messages::process_out(links.config.me)), ..LinkAnswer::default() };
+        let window = Arc::new(Semaphore::new(links.config.window));
+        Ok((Self { links, from, stream, changed, window }, welcome))
+    }
+
+    /// Passes a turn's messages to the shards. It waits while the link is not up or the window is full.
+    /// Nothing is read meanwhile, so the peer waits, too.
+    pub(super) async fn take(&mut self, turn: Turn) -> Result<(), Status> {
+        let Self { links, from, stream, changed, window } = self;
+        let invalid = |error: messages::MessageError| Status::invalid_argument(error.to_string());
+        if !turn.direct.is_empty() {
+            let direct: Result<Vec<_>, _> = turn.direct.into_iter().map(direct::decode).collect();
+            links.peers.direct(*from, direct.map_err(invalid)?);
+        }
+        if turn.messages.is_empty() {
+            return Ok(());
+        }
+        let mut decoded = Vec::with_capacity(turn.messages.len());
+        let mut weight = 0;
+        for message in turn.messages {
+            let (queue, message) = messages::decode(message).map_err(invalid)?;
+            weight += messages::weight(&message);
+            decoded.push((queue, message));
+        }
+        let share = u32::try_from(weight.min(links.config.window)).unwrap_or(u32::MAX);
+        let gone = |_| Status::unavailable("the node stops");
+        let mut permit = window.clone().acquire_many_owned(share).await.map_err(gone)?;
+        loop {
+            changed.mark_unchanged();
+            let stale = |error: Stale| Status::aborted(error.to_string());
+            match links.peers.messages(*from, *stream, decoded, permit).map_err(stale)? {
+                Taken::Yes => return Ok(()),
+                Taken::NotYet(messages, room) => (decoded, permit) = (messages, room),
+            }
+            changed.changed().await.map_err(|_| Status::aborted("the peer is forgotten"))?;
+        }
     }
 }
 
-type Answers = Pin<Box<dyn Stream<Item = Result<LinkAnswer, Status>> + Send>>;
-
-#[tonic::async_trait]
-impl link_server::Link for LinkService {
-    type LinkStream = Answers;
-
-    async fn link(&self, request: Request<Streaming<Turn>>) -> Result<Response<Answers>, Status> {
-        let mut turns = request.into_inner();
-        let handshake = self.links.config.handshake;
-        let first = timeout(handshake, turns.message())
-            .await
-            .map_err(|_| Status::deadline_exceeded("no hello"))??
-            .and_then(|turn| turn.hello)
-            .ok_or_else(|| Status::invalid_argument("the first turn is not a hello"))?;
-        let from = check(&first, &self.links)?;
-        let stale = |error: super::state::Stale| Status::failed_precondition(error.to_string());
-        let (stream, changed) = self.links.peers.greeted(from).map_err(stale)?;
-
-        let welcome = LinkAnswer { welcome: Some(messages::process_out(self.links.peers.me())) };
-        let (answers, answered) = mpsc::channel(2);
-        // This cannot fail, because the channel is empty.
-        let _ = answers.try_send(Ok(welcome));
-        let links = self.links.clone();
-        tokio::spawn(async move {
-            let guard = Guard { links: links.clone(), node: from.node, stream };
-            let listening = listen(&links, from, stream, changed, turns);
-            let ended = tokio::select! {
-                ended = links.stop.run_until_cancelled(listening) => ended,
-                // The peer has closed the connection.
-                () = answers.closed() => Some(Ok(())),
-            };
-            drop(guard);
-            let status = match ended {
-                None => Status::unavailable("the node stops"),
-                Some(Ok(())) => return,
-                Some(Err(status)) => status,
-            };
-            tracing::debug!(node = %from.node, %status, "a peer's stream ended");
-            let _ = answers.try_send(Err(status));
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.links.peers.incoming_ended(self.from.node, self.stream);
     }
 }
 
@@ -93,59 +96,5 @@ fn check(hello: &Hello, links: &Inner) -> Result<Process, Status> {
         Some(from) if from.node != me.node => Ok(from),
         Some(_) => Err(Status::failed_precondition("two nodes have the same name")),
         None => Err(Status::invalid_argument("the hello names no process")),
-    }
-}
-
-/// Reads messages from a stream and passes them to the shards. While the link is not up, the
-/// messages wait here. The window bounds what may wait in the shards' mailboxes. When it is full,
-/// nothing more is read, and HTTP/2 makes the peer wait.
-async fn listen(
-    links: &Inner,
-    from: Process,
-    stream: u64,
-    mut changed: watch::Receiver<()>,
-    mut turns: Streaming<Turn>,
-) -> Result<(), Status> {
-    let window = links.config.window;
-    let room = Arc::new(Semaphore::new(window));
-    while let Some(turn) = turns.message().await? {
-        let invalid = |error: messages::MessageError| Status::invalid_argument(error.to_string());
-        if !turn.direct.is_empty() {
-            let direct: Result<Vec<_>, _> = turn.direct.into_iter().map(direct::decode).collect();
-            links.peers.direct(from, direct.map_err(invalid)?);
-        }
-        let mut decoded = Vec::with_capacity(turn.messages.len());
-        let mut weight = 0;
-        for message in turn.messages {
-            let (queue, message) = messages::decode(message).map_err(invalid)?;
-            weight += messages::weight(&message);
-            decoded.push((queue, message));
-        }
-        let share = u32::try_from(weight.min(window)).unwrap_or(u32::MAX);
-        let gone = |_| Status::unavailable("the node stops");
-        let mut permit = room.clone().acquire_many_owned(share).await.map_err(gone)?;
-        loop {
-            changed.mark_unchanged();
-            let stale = |error: super::state::Stale| Status::aborted(error.to_string());
-            match links.peers.messages(from, stream, decoded, permit).map_err(stale)? {
-                Taken::Yes => break,
-                Taken::NotYet(messages, room) => (decoded, permit) = (messages, room),
-            }
-            changed.changed().await.map_err(|_| Status::aborted("the peer is forgotten"))?;
-        }
-    }
-    Ok(())
-}
-
-/// Reports the end of the stream, however it ends.
-struct Guard {
-    links: Arc<Inner>,
-    node: NodeId,
-    stream: u64,
-}
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        self.links.peers.incoming_ended(self.node, self.stream);
     }
 }

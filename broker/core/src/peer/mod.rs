@@ -2,7 +2,8 @@
 //! stream in each direction.
 //!
 //! - `outgoing.rs`: dials each peer, and holds the messages that wait for its stream
-//! - `incoming.rs`: the service that peers dial
+//! - `incoming.rs`: checks the peers' streams, and passes their messages on
+//! - `frames.rs`: carries streams; `grpc.rs` does so for nodes of release 0.1.0
 //! - `state.rs`: which streams exist, and when a link is up
 //!
 //! A link is *up* while a peer's process has accepted this node's stream and the same process has
@@ -10,30 +11,35 @@
 //! well. So messages that were sent before a link came up never arrive after it. Shards are told of
 //! every change, in order with the messages.
 
+mod frames;
+mod grpc;
 mod incoming;
 mod outgoing;
 mod state;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::net::TcpListener;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use warren_peer::direct::DirectMessage;
-use warren_peer::link::link_server::LinkServer;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_store::ClusterId;
-use warren_trust::Trust;
+use warren_trust::{Stream, Trust};
 
 pub use outgoing::LinkHandle;
 pub use state::LinkView;
 
-use incoming::LinkService;
 use state::Peers;
 
 /// The version of the protocol between nodes. Nodes with another version are refused.
@@ -43,7 +49,7 @@ const PROTOCOL: u32 = 1;
 /// message may be larger, because a log entry holds a whole turn of its queue.
 const TURN_BYTES: usize = 8 << 20;
 
-/// The largest gRPC message that is accepted, in bytes.
+/// The largest message that is accepted, in bytes.
 const MESSAGE_BYTES: usize = 256 << 20;
 
 /// The settings of a node's links.
@@ -65,9 +71,9 @@ pub struct LinkConfig {
     pub handshake: Duration,
     /// The first and the longest pause between two attempts to reach a peer.
     pub backoff: (Duration, Duration),
-    /// A ping is sent after this time without any traffic…
+    /// A sign of life is sent this often…
     pub keep_alive: Duration,
-    /// …and the link is broken if it is not answered within this time.
+    /// …and the link is broken if none comes within this time.
     pub keep_alive_timeout: Duration,
 }
 
@@ -122,17 +128,36 @@ impl Links {
     /// Creates links that report to `events`. They neither dial nor accept anybody yet.
     #[must_use]
     pub fn new(config: LinkConfig, events: Arc<dyn LinkEvents>) -> Self {
-        let peers = Peers::new(config.me, events);
+        let peers = Peers::new(events);
         Self { inner: Arc::new(Inner { config, peers, stop: CancellationToken::new() }) }
     }
 
-    /// The service that peers dial, for [`server`].
-    #[must_use]
-    pub fn service(&self) -> Routes {
-        let service = LinkServer::new(LinkService::new(self.inner.clone()))
-            .max_decoding_message_size(MESSAGE_BYTES)
-            .max_encoding_message_size(MESSAGE_BYTES);
-        Routes::new(service)
+    /// Serves the port for other nodes: their links, and these further gRPC services.
+    ///
+    /// # Errors
+    /// If the server fails.
+    pub async fn serve(self, listener: TcpListener, others: Routes) -> Result<(), tonic::transport::Error> {
+        let links = self.inner;
+        let mut connections = warren_trust::connections(listener, links.config.trust.clone());
+        let (to_grpc, calls) = mpsc::channel(1);
+        let sort = async |links: Arc<Inner>, mut stream: Stream, to_grpc: mpsc::Sender<io::Result<Stream>>| {
+            match timeout(links.config.handshake, stream.peek()).await {
+                Ok(Some(first)) if first == frames::PREFACE[0] => frames::serve(links, stream).await,
+                // If the server has ended, nobody needs the connection.
+                Ok(Some(_)) => drop(to_grpc.send(Ok(stream)).await),
+                _ => {}
+            }
+        };
+        let sorted = async {
+            while let Some(Ok(stream)) = connections.next().await {
+                tokio::spawn(sort(links.clone(), stream, to_grpc.clone()));
+            }
+        };
+        let server = grpc::server(&links.config).add_routes(others.add_service(grpc::service(links.clone())));
+        tokio::select! {
+            served = server.serve_with_incoming(ReceiverStream::new(calls)) => served,
+            () = sorted => Ok(()),
+        }
     }
 
     /// Keeps a stream to each node in the list and follows its changes, until [`Links::stop`].
@@ -150,18 +175,4 @@ impl Links {
     pub fn stop(&self) {
         self.inner.stop.cancel();
     }
-}
-
-/// A gRPC server with the settings that links need: flow-control windows that are as large as the
-/// window for messages, and pings that detect a silent peer within seconds.
-#[must_use]
-pub fn server(config: &LinkConfig) -> tonic::transport::Server {
-    let window = u32::try_from(config.window).unwrap_or(u32::MAX / 4);
-    tonic::transport::Server::builder()
-        .initial_stream_window_size(window)
-        .initial_connection_window_size(window.saturating_mul(2))
-        .http2_adaptive_window(Some(false))
-        .max_frame_size(256 << 10)
-        .http2_keepalive_interval(Some(config.keep_alive))
-        .http2_keepalive_timeout(Some(config.keep_alive_timeout))
 }

@@ -3,6 +3,7 @@
 //! shards add theirs.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,20 +14,17 @@ use std::time::{Duration, Instant};
 use rand::Rng;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tonic::transport::Endpoint;
 use warren_peer::direct::DirectMessage;
-use warren_peer::link::link_client::LinkClient;
-use warren_peer::link::{Hello, Turn};
+use warren_peer::link::{Hello, LinkAnswer, Turn};
 use warren_peer::{direct, messages};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{NodeId, Process, QueueId};
-use warren_trust::dialer;
+use warren_replication::types::{NodeId, QueueId};
 
-use super::{Inner, MESSAGE_BYTES, PROTOCOL, TURN_BYTES};
+use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, frames, grpc};
 
 /// A peer is stalled if it has taken nothing for this many milliseconds…
 const STALLED: u64 = 10_000;
@@ -124,16 +122,10 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    fn new(budget: usize, hello: Turn) -> (Arc<Self>, Turns) {
+    fn new(budget: usize) -> (Arc<Self>, Turns) {
         let (queue, receiver) = mpsc::unbounded_channel();
         let progress = Arc::new(Progress::new());
-        let turns = Turns {
-            hello: Some(hello),
-            receiver,
-            progress: progress.clone(),
-            rest: VecDeque::new(),
-            rest_direct: VecDeque::new(),
-        };
+        let turns = Turns { receiver, progress: progress.clone(), rest: VecDeque::new(), rest_direct: VecDeque::new() };
         (Arc::new(Self { queue, progress, budget, overflow: Notify::new(), reset: Notify::new() }), turns)
     }
 
@@ -161,10 +153,9 @@ impl Waiting {
     }
 }
 
-/// The contents of the stream: the hello, and then all waiting messages. Small batches are combined
+/// The contents of the stream after its hello: all waiting messages. Small batches are combined
 /// into one message of the stream, and large ones are split.
 pub(super) struct Turns {
-    hello: Option<Turn>,
     receiver: mpsc::UnboundedReceiver<Batch>,
     progress: Arc<Progress>,
     rest: VecDeque<(QueueId, QueueMessage)>,
@@ -176,9 +167,6 @@ impl Stream for Turns {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Turn>> {
         let this = &mut *self;
-        if let Some(hello) = this.hello.take() {
-            return Poll::Ready(Some(hello));
-        }
         if this.rest.is_empty() && this.rest_direct.is_empty() {
             match this.receiver.poll_recv(context) {
                 Poll::Ready(Some(batch)) => this.take(batch),
@@ -229,7 +217,11 @@ impl Turns {
 
 /// Why there is no stream to a peer.
 #[derive(Debug, thiserror::Error)]
-enum DialError {
+pub(super) enum DialError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("it knows no plain frames")]
+    NoFrames,
     #[error("cannot connect: {0}")]
     Connect(#[from] tonic::transport::Error),
     #[error("no answer within {0:?}")]
@@ -288,11 +280,12 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
     let mut backoff = shortest;
     let mut said = String::new();
     loop {
-        let mut met = false;
-        let error = match speak(&links, node, address, &mut met).await {
-            Ok(never) => match never {},
-            Err(error) => error.to_string(),
+        let mut outgoing = Outgoing { links: &links, node, address, met: false };
+        let Err(error) = match frames::speak(&mut outgoing).await {
+            Err(DialError::NoFrames) => grpc::speak(&mut outgoing).await,
+            ended => ended,
         };
+        let (error, met) = (error.to_string(), outgoing.met);
         // Log the same error only once, not at every attempt.
         if met || error != said {
             tracing::warn!(%node, %address, %error, "no link to peer");
@@ -307,51 +300,46 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
     }
 }
 
-/// Runs one stream, from dialling to its end.
-async fn speak(
-    links: &Inner,
-    node: NodeId,
-    address: SocketAddr,
-    met: &mut bool,
-) -> Result<std::convert::Infallible, DialError> {
-    let config = &links.config;
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(config.handshake)
-        .http2_keep_alive_interval(config.keep_alive)
-        .keep_alive_timeout(config.keep_alive_timeout)
-        .keep_alive_while_idle(true);
-    let silent = |_| DialError::Silent(config.handshake);
-    let channel =
-        timeout(config.handshake, endpoint.connect_with_connector(dialer(&config.trust))).await.map_err(silent)??;
-    let mut client =
-        LinkClient::new(channel).max_encoding_message_size(MESSAGE_BYTES).max_decoding_message_size(MESSAGE_BYTES);
-    let hello = Hello {
-        protocol: PROTOCOL,
-        cluster: config.cluster.0,
-        from: Some(messages::process_out(links.peers.me())),
-        to: node.0,
-    };
-    let (waiting, turns) = Waiting::new(config.budget, Turn { hello: Some(hello), ..Turn::default() });
-    let welcome = async {
-        let mut answers = client.link(turns).await?.into_inner();
-        let answer = answers.message().await?;
-        Ok::<_, Status>((answers, answer))
-    };
-    let (mut answers, answer) = timeout(config.handshake, welcome).await.map_err(silent)??;
-    let process = answer.and_then(|answer| answer.welcome).ok_or(DialError::NoWelcome)?;
-    let process: Process = messages::process_in(process);
-    if process.node != node {
-        return Err(DialError::OtherNode(process.node));
+/// The first turn of a stream to this node.
+pub(super) fn hello(config: &LinkConfig, to: NodeId) -> Turn {
+    let from = Some(messages::process_out(config.me));
+    Turn { hello: Some(Hello { protocol: PROTOCOL, cluster: config.cluster.0, from, to: to.0 }), ..Turn::default() }
+}
+
+/// One attempt at a stream to a peer, whatever carries it.
+pub(super) struct Outgoing<'a> {
+    pub(super) links: &'a Inner,
+    pub(super) node: NodeId,
+    pub(super) address: SocketAddr,
+    /// Whether the peer has accepted it.
+    met: bool,
+}
+
+impl Outgoing<'_> {
+    /// Where messages wait for the stream, and where they come out.
+    pub(super) fn queue(&self) -> (Arc<Waiting>, Turns) {
+        Waiting::new(self.links.config.budget)
     }
-    let stream = links.peers.welcomed(process, waiting.clone())?;
-    *met = true;
-    let _guard = Guard { links, node, stream };
-    tokio::select! {
-        () = waiting.overflow.notified() => Err(DialError::Overflow(config.budget)),
-        () = waiting.reset.notified() => Err(DialError::Halved),
-        answer = async { while answers.message().await?.is_some() {} Ok::<_, Status>(()) } => {
-            answer?;
-            Err(DialError::Ended)
+
+    /// Checks the peer's answer to the hello, and keeps the stream for as long as it is `carried`.
+    pub(super) async fn run(
+        &mut self,
+        answer: LinkAnswer,
+        waiting: Arc<Waiting>,
+        carried: impl Future<Output = Result<Infallible, DialError>>,
+    ) -> Result<Infallible, DialError> {
+        let Self { links, node, .. } = *self;
+        let process = messages::process_in(answer.welcome.ok_or(DialError::NoWelcome)?);
+        if process.node != node {
+            return Err(DialError::OtherNode(process.node));
+        }
+        let _guard = Guard { links, node, stream: links.peers.welcomed(process, waiting.clone())? };
+        self.met = true;
+        tokio::select! {
+            biased;
+            ended = carried => ended,
+            () = waiting.overflow.notified() => Err(DialError::Overflow(links.config.budget)),
+            () = waiting.reset.notified() => Err(DialError::Halved),
         }
     }
 }

@@ -47,7 +47,6 @@ pub(super) enum Taken {
 }
 
 pub(super) struct Peers {
-    me: Process,
     events: Arc<dyn LinkEvents>,
     peers: Mutex<FxHashMap<NodeId, Peer>>,
 }
@@ -69,8 +68,8 @@ struct Peer {
 }
 
 impl Peers {
-    pub(super) fn new(me: Process, events: Arc<dyn LinkEvents>) -> Self {
-        Self { me, events, peers: Mutex::default() }
+    pub(super) fn new(events: Arc<dyn LinkEvents>) -> Self {
+        Self { events, peers: Mutex::default() }
     }
 
     /// A process has accepted our stream.
@@ -173,10 +172,6 @@ impl Peers {
         }
         peer.changed.send_replace(());
         result
-    }
-
-    pub(super) fn me(&self) -> Process {
-        self.me
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use prost::Message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -20,7 +22,7 @@ use warren_replication::message::MirrorMessage;
 use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Process, QueueId, Version};
 use warren_store::ClusterId;
 
-use super::{LinkConfig, LinkEvents, LinkHandle, Links, PROTOCOL, TURN_BYTES, server};
+use super::{LinkConfig, LinkEvents, LinkHandle, Links, PROTOCOL, TURN_BYTES, frames, grpc};
 
 const CLUSTER: ClusterId = ClusterId(77);
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -128,10 +130,8 @@ impl Node {
         let mut config = LinkConfig::new(me, CLUSTER);
         adjust(&mut config);
         let events = Arc::new(Recorder::default());
-        let links = Links::new(config.clone(), events.clone());
-        let serving = server(&config)
-            .add_routes(links.service())
-            .serve_with_incoming(warren_trust::connections(listener, config.trust.clone()));
+        let links = Links::new(config, events.clone());
+        let serving = links.clone().serve(listener, Default::default());
         let server = tokio::spawn(async move { serving.await.unwrap() });
         let (peers, listed) = watch::channel(Vec::new());
         links.dial(listed);
@@ -319,8 +319,58 @@ async fn a_peer_that_takes_nothing_gets_its_link_reset() {
 async fn refusal(node: &Node, hello: Hello) -> String {
     let mut client = LinkClient::connect(format!("http://{}", node.address)).await.unwrap();
     let turn = Turn { hello: Some(hello), ..Turn::default() };
-    let stream = tokio_stream::once(turn);
-    client.link(stream).await.map(drop).expect_err("refused").message().to_owned()
+    let in_frames = answers_to(node, &framed(&turn)).await;
+    let said = client.link(tokio_stream::once(turn)).await.map(drop).expect_err("refused").message().to_owned();
+    assert!(in_frames.ends_with(&said), "{in_frames}");
+    said
+}
+
+fn framed(turn: &Turn) -> Vec<u8> {
+    [&(turn.encoded_len() as u32).to_be_bytes(), &turn.encode_to_vec()[..]].concat()
+}
+
+/// All that a node says to these frames, until it closes the connection.
+async fn answers_to(node: &Node, frames: &[u8]) -> String {
+    let (mut stream, mut said) = (TcpStream::connect(node.address).await.unwrap(), Vec::new());
+    stream.write_all(&[frames::PREFACE, frames].concat()).await.unwrap();
+    within(stream.read_to_end(&mut said)).await.unwrap();
+    String::from_utf8_lossy(&said).into_owned()
+}
+
+#[tokio::test]
+async fn silence_and_bad_frames_end_a_stream_and_idleness_does_not() {
+    let quick = |config: &mut LinkConfig| {
+        (config.keep_alive, config.keep_alive_timeout) = (Duration::from_millis(20), Duration::from_millis(200));
+    };
+    let (a, b) = (Node::start(process(1, 1), None, quick).await, Node::start(process(2, 1), None, quick).await);
+    a.knows(&[&b], &[2]);
+    b.knows(&[&a], &[1]);
+    a.up().await;
+    let hello = framed(&super::outgoing::hello(&LinkConfig::new(process(3, 1), CLUSTER), NodeId(1)));
+    let cases: [(&[u8], &str); 4] = [
+        (&[], "silent for 200ms"),
+        (&[0, 0, 0, 9, 1], "silent for 200ms"),
+        (&[255; 4], "a frame of 4294967295 bytes"),
+        (&[0, 0, 0, 1, 255], "failed to decode"),
+    ];
+    for (more, expected) in cases {
+        let said = answers_to(&a, &[&hello, more].concat()).await;
+        assert!(said.contains(expected), "{said}");
+    }
+    assert_eq!(a.events.told.lock().downs, []);
+}
+
+#[tokio::test]
+async fn a_peer_without_plain_frames_is_called_by_grpc() {
+    let (a, mut b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
+    let (listener, inner) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), &b.links.inner);
+    b.address = listener.local_addr().unwrap();
+    let earlier = grpc::server(&inner.config).add_service(grpc::service(inner.clone()));
+    tokio::spawn(earlier.serve_with_incoming(warren_trust::connections(listener, inner.config.trust.clone())));
+    a.knows(&[&b], &[2]);
+    b.knows(&[&a], &[1]);
+    a.up().await.1.send(vec![durable(1), durable(2)]);
+    b.events.until("messages", |told| (indices(told) == [1, 2]).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,7 @@ use warren_shard::step::{CatalogRequest, Input, Local, QueueInfo, QueueStatus, T
 use warren_store::{ClusterId, LogStore, MemoryStore, Options, open};
 
 use super::{CatalogRequests, Shards, ShardsConfig, now};
-use crate::peer::{LinkConfig, Links, server};
+use crate::peer::{LinkConfig, Links};
 
 const QUEUE: QueueId = QueueId(1);
 const CONNECTION: u64 = 7;
@@ -159,10 +159,8 @@ impl Node {
         let listener = TcpListener::bind(address.unwrap_or(any)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let config = LinkConfig::new(me, ClusterId(1));
-        let links = Links::new(config.clone(), Arc::new(shards.clone()));
-        let serving = server(&config)
-            .add_routes(links.service())
-            .serve_with_incoming(warren_trust::connections(listener, config.trust.clone()));
+        let links = Links::new(config, Arc::new(shards.clone()));
+        let serving = links.clone().serve(listener, Default::default());
         let server = tokio::spawn(async move { serving.await.unwrap() });
         let (peers, listed) = watch::channel(Vec::new());
         links.dial(listed);
