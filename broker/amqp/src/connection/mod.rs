@@ -2,10 +2,9 @@
 //! its socket, its channels, and everything that waits to be written or answered. Nothing in it is
 //! locked.
 //!
-//! - `handshake.rs` goes on until a virtual host is open; `greeting.rs` has what the broker says
 //! - `handshake.rs` opens a connection, up to its virtual host; `greeting.rs` has what the broker
 //!   says about itself; `registry.rs` limits how much clients may open
-//! - `session.rs` runs the turns of an open connection: read, process, submit, write
+//! - `session` runs the turns of an open connection: read, process, submit, write
 //! - `events.rs` reports who connects and disconnects; `firehose.rs` copies a traced vhost's
 //!   messages
 //! - `source.rs` reads from the client, `outbox.rs` writes to it; `context.rs` has what the

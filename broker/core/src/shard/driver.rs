@@ -1,5 +1,6 @@
 //! The task of one shard: takes the waiting mail, runs a turn, and carries out the effects.
 
+use std::cmp::Reverse;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -298,10 +299,19 @@ impl Driver {
 
     /// Sends the events of a turn, all events for one connection together.
     fn reply(&mut self, replies: Vec<(u64, u16, ToChannel)>) {
-        for (connection, channel, event) in replies {
-            self.replies.entry(connection).or_default().push((channel, event));
+        let mut rest = replies.into_iter();
+        while let Some(&(connection, ..)) = rest.as_slice().first() {
+            let run = rest.as_slice().iter().take_while(|(to, ..)| *to == connection).count();
+            let events = rest.by_ref().take(run).map(|(_, channel, event)| (channel, event));
+            self.replies.entry(connection).or_default().extend(events);
         }
-        for (connection, events) in self.replies.drain() {
+        // Confirms are few and let publishers go on, so they are not to wait behind deliveries. The task
+        // that is woken last runs first.
+        let mut replies: Vec<_> = self.replies.drain().collect();
+        replies.sort_unstable_by_key(|(_, events)| {
+            Reverse((events.len(), matches!(events.first(), Some((_, ToChannel::Deliver { .. })))))
+        });
+        for (connection, events) in replies {
             if let Some(to) = self.connections.get(&connection) {
                 // If the connection has ended, it is about to unregister.
                 let _ = to.send(events);

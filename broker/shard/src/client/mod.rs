@@ -397,6 +397,7 @@ impl QueueClient {
                 self.publishers.again(now, session, from, settings, &mut self.out);
             }
             ToEntry::Deliver { deliveries, floor } => {
+                replies.reserve(deliveries.len());
                 for delivery in deliveries {
                     self.deliver((queue, counted, floor), delivery, replies);
                 }

@@ -2,6 +2,9 @@
 //! events from queues, answers from the catalog) and processes it. The results leave at the end of
 //! the turn: one batch to the shards, and one vectored write to the client.
 
+mod channels;
+mod end;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,9 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
-use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
-use warren_amqp::{Arguments, Frame, Method, Payload, ReplyCode, ShortStr, channel, connection};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tracing::{debug, warn};
+use warren_amqp::{Arguments, Frame, Method, Payload, ReplyCode, ShortStr, connection};
 use warren_broker::auth::{self, Grants, TokenError};
 use warren_broker::clients::{ChannelReport, ConnectionReport, Introduction};
 use warren_broker::direct::{Inbox, Reply};
@@ -25,12 +28,13 @@ use warren_shard::step::ToChannel;
 use super::context::{Agreed, Context, Unanswered};
 use super::fault::Fault;
 use super::handshake::Opened;
-use super::leaving::{self, Leaving};
+use super::leaving::Leaving;
 use super::quiet::Quiet;
 use super::registry::Request;
 use super::source::Source;
-use super::{AmqpServer, Wire, closing, firehose};
+use super::{AmqpServer, Wire};
 use crate::channel::Channel;
+use end::End;
 
 /// How often a connection without heartbeats checks its time limits.
 const IDLE_TICK: Duration = Duration::from_secs(30);
@@ -40,8 +44,6 @@ const LOOK: Duration = Duration::from_secs(5);
 const SILENT_TICKS: u32 = 4;
 /// The longest wait for a token to expire at a time.
 const LONGEST_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
-/// The most batches of events to process in one turn.
-const EVENTS_A_TURN: usize = 64;
 
 /// A connection whose vhost is open.
 pub(super) struct Session<R, W> {
@@ -51,7 +53,8 @@ pub(super) struct Session<R, W> {
     channel_max: u16,
     events: mpsc::UnboundedReceiver<Vec<(u16, ToChannel)>>,
     alarm: Alarm,
-    stop: CancellationToken,
+    /// Of a token of its own, so that connections share no lock.
+    stop: Pin<Box<WaitForCancellationFutureOwned>>,
     ticks: Interval,
     heartbeat: Heartbeat,
     /// Set when the client wants to close: how long to wait for its earlier commands.
@@ -121,24 +124,6 @@ enum Event {
     Stop,
 }
 
-/// Why a connection ends.
-enum End {
-    /// The socket is closed, or the client is silent.
-    Gone(String),
-    /// The client asked for it.
-    Asked,
-    /// The broker closes it.
-    Fault(Fault),
-    /// The broker sends another cluster's link elsewhere.
-    SentOn(Fault),
-}
-
-impl From<Fault> for End {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
 impl<R, W> Session<R, W>
 where
     R: Source,
@@ -196,7 +181,7 @@ where
             channel_max: opened.channel_max,
             events,
             alarm: Alarm { reason: server.broker.blocked(), told: false, is_over: false },
-            stop,
+            stop: Box::pin(stop.child_token().cancelled_owned()),
             ticks,
             heartbeat: Heartbeat { wanted: !interval.is_zero(), heard: true, silent_ticks: 0, written: 0 },
             closing: None,
@@ -281,12 +266,20 @@ where
     }
 
     async fn next_event(&mut self) -> Event {
+        // The socket usually takes what a turn has made, so nothing else has to be waited for.
+        if !self.ctx.out.is_empty() {
+            tokio::select! {
+                biased;
+                wrote = self.ctx.out.write(&mut self.wire.writer) => return Event::Wrote(wrote),
+                () = std::future::ready(()) => {}
+            }
+        }
         let may_read = self.may_read();
         let is_held_back = self.ctx.publishes && self.alarm.holds_back();
         let Self { wire, ctx, events, alarm, stop, ticks, closing, expires, renewing, quiet, received, .. } = self;
         let moved = *received + ctx.out.written();
         let until = closing.or(*expires);
-        let (now, late) = (Instant::now(), ctx.barriers_until);
+        let (look, late) = (is_held_back.then(|| Instant::now() + LOOK), ctx.barriers_until);
         let has_room = ctx.out.len() < ctx.server.settings.outbox_budget;
         tokio::select! {
             read = wire.reader.read_buf(wire.frames.buffer()), if may_read => Event::Read(read),
@@ -297,12 +290,12 @@ where
             Ok(()) = alarm.reason.changed() => Event::Alarm,
             _ = ticks.tick() => Event::Tick,
             () = quiet.fallen(moved) => Event::Quiet,
-            () = tokio::time::sleep(LOOK), if is_held_back => Event::Look,
-            () = tokio::time::sleep_until(until.unwrap_or(now)), if until.is_some() => Event::Tick,
+            () = at(look) => Event::Look,
+            () = at(until) => Event::Tick,
             renewed = next_renewal(renewing), if renewing.is_some() => Event::Renewed(renewed),
-            () = tokio::time::sleep_until(late.unwrap_or(now)), if late.is_some() => Event::Late,
+            () = at(late) => Event::Late,
             request = ctx.slot.request(), if closing.is_none() => Event::Requested(request),
-            () = stop.cancelled() => Event::Stop,
+            () = stop => Event::Stop,
         }
     }
 
@@ -451,171 +444,6 @@ where
         Ok(())
     }
 
-    fn on_channel_frame(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
-        match self.channels.get_mut(&number) {
-            Some(Slot::Open(channel)) => {
-                let result = channel.on_frame(&mut self.ctx, payload);
-                self.after_channel(number, result)
-            }
-            Some(Slot::Leaving(channel)) => match payload {
-                Payload::Method(Method::ChannelClose(_)) => {
-                    channel.is_asked = true;
-                    Ok(())
-                }
-                Payload::Method(method @ Method::ChannelOpen(_)) if channel.fault.is_none() => {
-                    Err(Fault::channel_error("second 'channel.open' seen").in_method(method.id()))
-                }
-                // The client sent it before it learned that the channel is closed.
-                _ => Ok(()),
-            },
-            Some(Slot::Closing) => {
-                match payload {
-                    Payload::Method(Method::ChannelCloseOk(_)) => drop(self.channels.remove(&number)),
-                    Payload::Method(Method::ChannelClose(_)) => {
-                        self.ctx.reply(number, false, &channel::CloseOk);
-                    }
-                    // The client sent it before it learned that the channel is closed.
-                    _ => {}
-                }
-                Ok(())
-            }
-            None => self.open_channel(number, payload),
-        }
-    }
-
-    fn open_channel(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
-        match payload {
-            Payload::Method(Method::ChannelOpen(_)) => {}
-            Payload::Method(method) => {
-                return Err(Fault::channel_error("expected 'channel.open'").in_method(method.id()));
-            }
-            Payload::Heartbeat => return Err(Fault::unexpected_frame("heartbeat frame on a channel")),
-            _ => return Err(Fault::unexpected_frame("expected method frame, got non method frame instead")),
-        }
-        let (count, max) = (self.channels.len(), self.channel_max);
-        if count >= usize::from(max) {
-            return Err(Fault::not_allowed(format_args!(
-                "number of channels opened ({count}) has reached the negotiated channel_max ({max})"
-            )));
-        }
-        let server = Arc::clone(&self.ctx.server);
-        self.ctx.slot.open_channel(&*server.broker)?;
-        let channel = Channel::open(&mut self.ctx, number);
-        self.channels.insert(number, Slot::Open(Box::new(channel)));
-        self.ctx.tell_channel_opened(&self.who, number);
-        self.ctx.reply(number, false, &channel::OpenOk::default());
-        Ok(())
-    }
-
-    fn on_events(&mut self, events: Vec<(u16, ToChannel)>) -> Result<(), Fault> {
-        self.refresh();
-        self.tell_channels(events)?;
-        for _ in 1..EVENTS_A_TURN {
-            if self.ctx.out.len() >= self.ctx.server.settings.outbox_budget {
-                break;
-            }
-            let Ok(events) = self.events.try_recv() else { break };
-            self.tell_channels(events)?;
-        }
-        Ok(())
-    }
-
-    fn on_replies(&mut self, first: Reply) -> Result<(), Fault> {
-        let mut next = Some(first);
-        while let Some(Reply { channel, consumer, message }) = next {
-            self.on_channel(channel, |channel, ctx| {
-                channel.on_reply(ctx, consumer, message);
-                Ok(())
-            })?;
-            let is_full = self.ctx.out.len() >= self.ctx.server.settings.outbox_budget;
-            next = self.ctx.inbox.as_mut().filter(|_| !is_full).and_then(Inbox::next_now);
-        }
-        Ok(())
-    }
-
-    fn tell_channels(&mut self, events: Vec<(u16, ToChannel)>) -> Result<(), Fault> {
-        for (number, event) in events {
-            if number == firehose::CHANNEL {
-                self.ctx.on_copies_answered(&event);
-            } else if let Some(Slot::Leaving(channel)) = self.channels.get_mut(&number) {
-                channel.on_event(&mut self.ctx, &event);
-                self.after_leaving(number);
-            } else {
-                self.on_channel(number, |channel, ctx| channel.on_event(ctx, event))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Calls a channel if it is open. Events for a closed channel are dropped.
-    fn on_channel(
-        &mut self,
-        number: u16,
-        act: impl FnOnce(&mut Channel, &mut Context) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        let Some(Slot::Open(channel)) = self.channels.get_mut(&number) else { return Ok(()) };
-        let result = act(channel, &mut self.ctx);
-        self.after_channel(number, result)
-    }
-
-    /// Closes a channel after an error, or if its client asked for it.
-    fn after_channel(&mut self, number: u16, result: Result<(), Fault>) -> Result<(), Fault> {
-        match result {
-            Ok(()) => {
-                let is_closed = matches!(self.channels.get(&number), Some(Slot::Open(channel)) if channel.is_closed());
-                if is_closed {
-                    self.end_channel(number, None);
-                }
-                Ok(())
-            }
-            Err(fault) if fault.code.is_hard() => Err(fault),
-            Err(fault) => {
-                info!(channel = number, text = fault.text, "channel error");
-                self.end_channel(number, Some(fault));
-                Ok(())
-            }
-        }
-    }
-
-    /// Ends a channel, either for its client or because of an error.
-    fn end_channel(&mut self, number: u16, fault: Option<Fault>) {
-        let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return };
-        if fault.is_none() {
-            channel.send_confirms(&mut self.ctx);
-        }
-        let leaving = Leaving::new(&mut self.ctx, number, *channel, fault);
-        self.channels.insert(number, Slot::Leaving(Box::new(leaving)));
-        self.after_leaving(number);
-    }
-
-    /// Continues everything that still waits for queues, because the time is over.
-    fn on_late_barriers(&mut self) -> Result<(), Fault> {
-        self.ctx.barriers_until = None;
-        let numbers: Vec<u16> = self.channels.keys().copied().collect();
-        for number in numbers {
-            self.on_channel(number, Channel::on_late_barrier)?;
-            self.after_leaving(number);
-        }
-        Ok(())
-    }
-
-    /// Tells the client that a channel has ended, once its queues have processed that.
-    fn after_leaving(&mut self, number: u16) {
-        let is_over = matches!(self.channels.get(&number), Some(Slot::Leaving(channel)) if channel.is_over());
-        if !is_over {
-            return;
-        }
-        if let Some(Slot::Leaving(channel)) = self.channels.remove(&number) {
-            if let Some(fault) = &channel.fault {
-                self.channels.insert(number, Slot::Closing);
-                self.ctx.reply(number, false, &closing::close_channel(fault));
-            }
-            if channel.is_asked {
-                self.ctx.reply(number, false, &channel::CloseOk);
-            }
-        }
-    }
-
     fn tell_alarm(&mut self) {
         let reason = self.alarm.reason.borrow().clone();
         let (ctx, told) = (&mut self.ctx, self.alarm.told);
@@ -667,68 +495,6 @@ where
         }
         Ok(())
     }
-
-    async fn finish(self, end: End) {
-        let Self { mut wire, mut ctx, mut events, channels, who, .. } = self;
-        ctx.is_ending = true;
-        ctx.end_tracing();
-        let mut left = Vec::new();
-        for (number, slot) in channels {
-            match slot {
-                Slot::Open(channel) => left.push(Leaving::new(&mut ctx, number, *channel, None)),
-                Slot::Leaving(channel) => left.push(*channel),
-                Slot::Closing => {}
-            }
-        }
-        ctx.tell_closed(&who);
-        ctx.tally.connections_closed += 1;
-        ctx.server.tallies.take(&mut ctx.tally);
-        ctx.routes.tell();
-        let (server, patience) = (Arc::clone(&ctx.server), ctx.server.settings.close_timeout);
-        server.broker.submit(ctx.batch.take());
-        server.broker.direct().send(std::mem::take(&mut ctx.replies));
-        let owner = ctx.owner();
-        let drop_owned = |proposals| tokio::spawn(closing::drop_owned(Arc::clone(&server.broker), proposals, owner));
-        // Delete exclusive queues at once, unless a pending proposal may still create one.
-        let mut cleaned = (ctx.owns_queues && ctx.proposals.is_empty()).then(|| drop_owned(JoinSet::new()));
-        // A node that is cut off hears nothing from its queues, and the link must not wait for that.
-        if let End::SentOn(fault) = &end {
-            info!(text = fault.text, "a link is sent on");
-            ctx.out.frames.arguments(0, &closing::close(fault));
-            closing::say_farewell(&mut wire, &mut ctx.out.frames, true, patience).await;
-        }
-        leaving::all_over(&mut ctx, &mut events, left).await;
-        if ctx.owns_queues && cleaned.is_none() {
-            cleaned = Some(drop_owned(std::mem::take(&mut ctx.proposals)));
-        }
-        server.broker.unregister(ctx.connection);
-        let fault = match end {
-            End::Gone(why) => {
-                warn!(why, "connection lost");
-                return;
-            }
-            End::SentOn(_) => return,
-            End::Asked => None,
-            End::Fault(fault) => Some(fault),
-        };
-        // When a client gets the answer, its exclusive queues must be gone.
-        if let Some(cleaned) = cleaned {
-            let _ = tokio::time::timeout(patience, cleaned).await;
-        }
-        let answers = match fault {
-            None => {
-                info!("closed");
-                ctx.out.frames.arguments(0, &connection::CloseOk);
-                false
-            }
-            Some(fault) => {
-                warn!(text = fault.text, "connection error");
-                ctx.out.frames.arguments(0, &closing::close(&fault));
-                true
-            }
-        };
-        closing::say_farewell(&mut wire, &mut ctx.out.frames, answers, patience).await;
-    }
 }
 
 /// When a token expires, by the clock that time-outs use.
@@ -736,6 +502,14 @@ fn expiry(grants: &Grants) -> Instant {
     let left = grants.until.duration_since(SystemTime::now()).unwrap_or_default();
     // Sleeps end a little early now and then.
     Instant::now() + left.min(LONGEST_SLEEP) + Duration::from_millis(1)
+}
+
+/// Waits until that time, forever if there is none. Timers are rare here, and so are kept out of the task.
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => Box::pin(tokio::time::sleep_until(time)).await,
+        None => std::future::pending().await,
+    }
 }
 
 /// Waits until a new access token is checked, forever if there is none.
