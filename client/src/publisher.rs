@@ -293,6 +293,13 @@ impl Publisher {
         let resumes = client.server_properties().get(Sequence::OFFERED) == Some(true.into());
         loop {
             self.fill(client, resumes);
+            while client.out.len() >= BACKLOG {
+                client.write_some().await?;
+                if client.out.len() >= BACKLOG {
+                    break;
+                }
+                self.fill(client, resumes);
+            }
             if self.is_over && self.waiting.is_empty() && self.unanswered == 0 && client.out.is_empty() {
                 return Ok(());
             }

@@ -335,6 +335,19 @@ impl Client {
         }
     }
 
+    /// Writes what the socket takes at once. A turn does not end for that, so who has more to send than
+    /// fits into [`Client::out`] calls this in between.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn write_some(&mut self) -> Result<(), ClientError> {
+        poll_fn(|cx| match self.poll_turn(&mut Turn::new(true), cx) {
+            Poll::Pending => Poll::Ready(Ok(())),
+            ready => ready,
+        })
+        .await
+    }
+
     /// A turn as a poll, for who drives two clients at once.
     ///
     /// # Errors

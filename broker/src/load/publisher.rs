@@ -177,7 +177,10 @@ impl Publisher {
                     return Ok(());
                 }
             }
+            let was_full = client.out.len() >= BACKLOG;
+            client.write_some().await?;
             match pace {
+                _ if was_full && client.out.len() < BACKLOG => client.turn(tokio::task::yield_now()).await?,
                 Some(pace) if !over => client.turn(pace.next()).await?,
                 _ => client.turn(tokio::time::sleep(GLANCE)).await?,
             }
