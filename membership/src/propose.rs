@@ -23,6 +23,9 @@ use crate::raft_leader::{Denied, stopped};
 const BATCH: usize = 512;
 /// The most batches of a node that are on their way to the leader.
 const FORWARDED: usize = 32;
+/// How long the next batch waits for the answer to the one before, and grows meanwhile. It is short,
+/// because that answer may wait for the end of a lease, and the next batch may be an election.
+const GATHER: Duration = Duration::from_millis(5);
 /// The most entries in progress in Raft: one is written while the next one is gathered.
 const WRITTEN: usize = 2;
 /// How many proposals can wait to be gathered. When there are more, callers wait.
@@ -86,10 +89,11 @@ pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>
             return;
         }
         let core = core.clone();
-        tokio::spawn(async move {
+        let settled = tokio::spawn(async move {
             settle(&core, batch).await;
             drop(permit);
         });
+        let _ = tokio::time::timeout(GATHER, settled).await;
     }
 }
 
