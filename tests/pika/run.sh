@@ -8,7 +8,8 @@ warren=$(realpath "$1")
 messages=$2
 python=$(./python.sh)
 
-export WARREN=$warren
+# The tests in Rust have nodes with their share of the cores, which may be one.
+export WARREN=$warren WARREN_NODE__THREADS=2
 "$python" -m unittest conformance
 "$python" -m unittest guards hostile resuming secured standby
 "$python" forming.py

@@ -71,6 +71,8 @@ pub struct NodeConfig {
     pub data: PathBuf,
     /// Queue shards, 0 = one for each core.
     pub shards: usize,
+    /// Threads for connections and shards, 0 = one for each core.
+    pub threads: usize,
     /// The file that holds the process id while the node runs.
     pub pid_file: Option<PathBuf>,
     /// How long a stopping node waits until another replica is complete, for queues that only
@@ -386,6 +388,7 @@ impl Default for NodeConfig {
             votes_only: false,
             data: PathBuf::from("data"),
             shards: 0,
+            threads: 0,
             pid_file: None,
             stop_wait: Period::secs(10),
         }
@@ -574,6 +577,7 @@ impl Config {
             "node.zone",
             "expected none, since node.votes-only is set: it matters for copies of queues",
         );
+        expect(self.node.threads <= 256, "node.threads", "expected at most 256");
         expect(self.node.shards <= 256, "node.shards", "expected at most 256");
         expect(!self.amqp.product.is_empty(), "amqp.product", "expected a name, found nothing");
         expect(is_version(&self.amqp.version), "amqp.version", "expected three numbers, such as 3.13.7");

@@ -50,10 +50,12 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let config = args.settings.load()?;
     let log = telemetry::init(&config.log).map_err(|error| CliError::Node(format!("cannot start logging: {error}")))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if config.node.threads > 0 {
+        runtime.worker_threads(config.node.threads);
+    }
+    let runtime =
+        runtime.enable_all().build().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
     let pid_file = config.node.pid_file.clone().map(PidFile::write).transpose()?;
     let ended = runtime.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;

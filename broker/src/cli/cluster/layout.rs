@@ -172,6 +172,8 @@ impl Layout {
         let mut seeds: Vec<String> = self.nodes.iter().map(|node| node.config.membership.listen.to_string()).collect();
         seeds.extend(listens.iter().map(|listen| listen.3.to_string()));
         let expected = self.nodes.first().map_or(count, |node| node.config.cluster.size());
+        // More threads than cores only wake each other.
+        let threads = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(count).min(256);
         // A node with another cluster name could not join.
         let cluster = self.nodes.first().map(|node| node.config.cluster.name.clone());
         if let Some(policy) = wanted.policy {
@@ -187,6 +189,7 @@ impl Layout {
             set(&mut file, "node.name", value(&name));
             set(&mut file, "node.data", value("data"));
             set(&mut file, "node.pid-file", value("pid"));
+            set(&mut file, "node.threads", value(i64::try_from(threads).unwrap_or(1)));
             set(&mut file, "amqp.listen", value(amqp.to_string()));
             set(&mut file, "peer.listen", value(peer.to_string()));
             set(&mut file, "membership.listen", value(membership.to_string()));
