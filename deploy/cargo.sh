@@ -56,4 +56,5 @@ fi
 if [[ -e $rocksdb ]]; then
     export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
 fi
+export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/deploy/rustc.sh}
 exec cargo "$@"
