@@ -10,7 +10,7 @@
 #![allow(missing_docs)]
 
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions};
@@ -44,13 +44,16 @@ async fn main() -> Outcome<()> {
     let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
     let broker = Broker::to(&uri).window(WINDOW).connect().await?;
     for kind in [Kind::Rapid, Kind::Confirmed, Kind::Batch] {
-        if is_wanted(kind.name()) {
+        for (other, with_ids) in
+            [("lapin", false), ("lapin with ids", true)].into_iter().filter(|_| is_wanted(kind.name()))
+        {
             let mut rates = Vec::new();
             for round in 0..=ROUNDS {
-                let pair = in_turn(round, with_warren(&broker, &connection, kind), with_lapin(&connection, kind));
+                let pair =
+                    in_turn(round, with_warren(&broker, &connection, kind), with_lapin(&connection, kind, with_ids));
                 rates.push(pair.await?);
             }
-            say(kind.name(), "lapin", rates);
+            say(kind.name(), other, rates);
         }
     }
     if is_wanted("reliable") {
@@ -107,7 +110,7 @@ fn say(kind: &str, other: &str, rates: Vec<(f64, f64)>) {
     let (middle, last) = (rates.len() / 2, rates.len() - 1);
     let (rate, beside) = rates[middle];
     println!(
-        "{kind:<10} {rate:>8.0}/s   {other:<14} {beside:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
+        "{kind:<10} {rate:>8.0}/s   {other:<15} {beside:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
         ratio(middle),
         ratio(0),
         ratio(last)
@@ -136,7 +139,8 @@ async fn arrived(channel: &Channel, count: u32) -> Outcome<()> {
     Ok(())
 }
 
-async fn with_lapin(connection: &Connection, kind: Kind) -> Outcome<f64> {
+/// `with_ids` gives each message an id and a timestamp, as the library does.
+async fn with_lapin(connection: &Connection, kind: Kind, with_ids: bool) -> Outcome<f64> {
     let channel = anew(connection).await?;
     let is_confirmed = kind != Kind::Rapid;
     if is_confirmed {
@@ -147,7 +151,12 @@ async fn with_lapin(connection: &Connection, kind: Kind) -> Outcome<f64> {
     let since = Instant::now();
     // Many at a time: `lapin` is much slower if each publish is waited for before the next one.
     let sends = stream::iter(0..MESSAGES).map(async |_| {
-        let sent = channel.basic_publish("".into(), QUEUE.into(), options, &BODY, properties.clone()).await?;
+        let mut properties = properties.clone();
+        if with_ids {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            properties = properties.with_message_id(uuid::Uuid::now_v7().to_string().into()).with_timestamp(now);
+        }
+        let sent = channel.basic_publish("".into(), QUEUE.into(), options, &BODY, properties).await?;
         if is_confirmed { sent.await.map(drop) } else { Ok(()) }
     });
     sends.buffered(WINDOW).try_for_each(async |()| Ok(())).await?;
@@ -219,14 +228,32 @@ async fn reliable<D: Orders>(broker: &Broker, database: D) -> Outcome<()> {
     let outbox = Outbox::open(broker.clone(), database.clone(), "bench").await?;
     let mut rates = Vec::new();
     for round in 0..=ROUNDS {
-        rates.push(in_turn(round, commits(&database, Some(&outbox)), commits(&database, None)).await?);
+        rates.push(in_turn(round, sent(&database, &outbox), commits(&database, None)).await?);
     }
     say("reliable", "commits alone", rates);
+    // A stopped outbox writes its rows, and nobody reads or deletes them.
+    let stopped = Outbox::open(broker.clone(), database.clone(), "stopped").await?;
+    stopped.clone().stop().await;
+    let mut rates = Vec::new();
+    for round in 0..=ROUNDS {
+        rates.push(in_turn(round, sent(&database, &outbox), commits(&database, Some(&stopped))).await?);
+    }
+    say("reliable", "both rows alone", rates);
     outbox.stop().await;
     Ok(())
 }
 
-/// Business transactions of several tasks. They end when all messages were confirmed, too.
+/// Business transactions with messages, until these are all confirmed.
+async fn sent<D: Orders>(database: &D, outbox: &Outbox<D>) -> Outcome<f64> {
+    let since = Instant::now();
+    commits(database, Some(outbox)).await?;
+    while !outbox.count().await?.is_empty() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    Ok(rate(COMMITS, since))
+}
+
+/// Business transactions of several tasks.
 async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>) -> Outcome<f64> {
     let since = Instant::now();
     let mut tasks = JoinSet::new();
@@ -241,11 +268,6 @@ async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>) -> Outcome
     }
     while let Some(done) = tasks.join_next().await {
         done??;
-    }
-    if let Some(outbox) = outbox {
-        while !outbox.count().await?.is_empty() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
     }
     Ok(rate(COMMITS, since))
 }

@@ -20,6 +20,8 @@ use crate::{MessageError, Stats};
 
 /// Nothing is written while more octets than this wait for the socket.
 const BACKLOG: usize = 1 << 20;
+/// Octets of the buffer in which properties get their number.
+const SCRATCH: usize = 4096;
 /// How often a quiet connection is looked after, and messages that take too long.
 const TICK: Duration = Duration::from_millis(500);
 /// Messages that wait for a connection at most. Senders wait when there are more.
@@ -174,7 +176,7 @@ impl Publisher {
             stats,
             session: rand::random(),
             numbered: 0,
-            scratch: BytesMut::new(),
+            scratch: BytesMut::with_capacity(SCRATCH),
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
             first_tag: 1,

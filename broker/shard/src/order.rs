@@ -45,7 +45,7 @@ pub fn read(properties: &Properties) -> Result<Option<(Order, Bytes)>, &'static 
 /// Whether these properties may hold an order. Cheap, as it is asked for every message.
 #[must_use]
 pub fn is_likely(properties: &[u8]) -> bool {
-    properties.windows(HEADER.len()).any(|part| part == HEADER.as_bytes())
+    warren_amqp::has_header(properties, HEADER)
 }
 
 /// The exchange of an order in the log. It is no UTF-8, so no exchange has this name.

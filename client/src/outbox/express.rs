@@ -17,6 +17,8 @@ const LONGEST: Duration = Duration::from_millis(50);
 /// The shortest time between two looks, so that a busy database is asked less often, for more. A message
 /// that comes alone does not wait.
 const GATHER: Duration = Duration::from_millis(5);
+/// The same after a look that found so many. Each look costs two queries and a sync on every replica.
+const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
 /// Messages that are looked for together at most.
 const WAITING: usize = 1000;
 /// Messages that wait for their confirms at most. There are many, so that a queue without a leader
@@ -69,6 +71,10 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
         };
         if committed.is_empty() {
             continue;
+        }
+        // After a full batch more is waiting.
+        if (BUSY.0..AT_ONCE as usize).contains(&committed.len()) {
+            next_look = now + BUSY.1;
         }
         for row in &committed {
             waiting.remove(&row.number);

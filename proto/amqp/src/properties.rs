@@ -313,6 +313,12 @@ impl<'a> Split<'a> {
     }
 }
 
+/// Whether properties in wire form have a header of this name. Nothing behind it is read.
+#[must_use]
+pub fn has_header(wire: &[u8], name: &str) -> bool {
+    Split::of(wire).is_some_and(|split| split.header(name).is_some())
+}
+
 /// Adds a header with a long value to properties in wire form (as in
 /// [`ContentHeader::properties`]), in place of any header of that name. Everything else is copied
 /// unchanged. The result is written into `scratch`, so that many messages share an allocation.

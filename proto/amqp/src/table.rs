@@ -251,6 +251,8 @@ impl FromIterator<(ShortStr, Value)> for FieldTable {
     fn from_iter<I: IntoIterator<Item = (ShortStr, Value)>>(fields: I) -> Self {
         let mut to = BytesMut::new();
         for (name, value) in fields {
+            // Most fields fit, and the buffer would otherwise grow several times for the first one.
+            to.reserve(64);
             wire::put_short_str(&mut to, &name);
             value.encode(&mut to);
         }

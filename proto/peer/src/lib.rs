@@ -1,4 +1,4 @@
-//! How nodes talk to each other over gRPC: the code generated from the `.proto` files,
+//! How nodes talk to each other: the code generated from the `.proto` files,
 //! and the conversion of queues' messages.
 
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
