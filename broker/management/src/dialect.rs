@@ -100,7 +100,7 @@ pub(super) async fn translate(Shared(api): Shared<Api>, mut request: Request, ne
     let asks_for_login = response.headers().contains_key(header::WWW_AUTHENTICATE);
     let is_permission = route.ends_with("permissions/*/*");
     match (response.status(), error) {
-        (StatusCode::CREATED | StatusCode::NO_CONTENT, _) => Json(()).into_response(),
+        (StatusCode::CREATED | StatusCode::NO_CONTENT, _) if !route.ends_with("actions") => Json(()).into_response(),
         (StatusCode::NOT_FOUND, _) if is_permission && method == Method::DELETE => Json(()).into_response(),
         (StatusCode::NOT_FOUND, _) if route == "parameters/*/*" => Json([(); 0]).into_response(),
         (status @ StatusCode::UNAUTHORIZED, Some(error)) if asks_for_login => error.reworded(status, "not_authorised"),
