@@ -13,8 +13,8 @@ import pika
 from cluster import Cluster, Node, eventually
 from many_queues import LED_HERE, Work
 
-# The allocator gives memory back to the system within ten seconds.
-REST = 13
+# The allocator gives memory back to the system within half a minute.
+REST = 32
 
 
 def kib_each(nodes: list[Node], before: list[int], count: int) -> str:

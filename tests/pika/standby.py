@@ -256,3 +256,40 @@ class Standby(unittest.TestCase):
         follow(berlin, paris)
         standby(paris, "give-back")
         self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])
+
+    def test_links_and_delays_wait_for_the_takeover_and_own_policies_stay(self):
+        berlin, paris = self.sites(1)
+        for site, name in ((berlin, "theirs"), (paris, "ours")):
+            file = site.data / "own.toml"
+            file.write_text(f'[[policy]]\nname = "{name}"\npattern = "^none$"\nmode = "mirror"')
+            site.nodes[0].warren("policy", "apply", str(file))
+        channel = channel_at(berlin)
+        for name in ("due", "moved"):
+            channel.queue_declare(name, durable=True)
+        channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
+        channel.queue_bind("due", "later")
+        berlin.nodes[0].warren("shovel", "add", "on", "--src-queue", "due", "--dest-queue", "moved")
+        sent = time.monotonic()
+        channel.basic_publish("later", "", b"1", pika.BasicProperties(headers={"x-delay": 8000}))
+        eventually("half of the delay", lambda: time.monotonic() > sent + 4)
+        follow(paris, berlin, "--own-policies")
+        has(paris, due=0, moved=0, later=1)
+        self.assertEqual([row["name"] for row in paris.nodes[0].get("/api/policies/%2F")], ["ours"])
+        self.assertEqual([site.nodes[0].queue("due")["consumers"] for site in (berlin, paris)], [1, 0])
+        standby(paris, "detach")
+        has(paris, due=0, moved=1, later=0)
+        self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
+
+    def test_the_active_site_serves_again_if_the_rest_does_not_come(self):
+        berlin = self.enterContext(Cluster(None, 1, "berlin"))
+        paris = self.enterContext(Cluster(None, 1, "paris", 'alarms.memory-high-watermark="1MiB"'))
+        eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", range(3))
+        follow(paris, berlin)
+        self.assertEqual(command(paris, "standby", "take-over").returncode, 1)
+        with self.assertRaises(BROKEN_OFF):
+            channel.basic_qos()
+        self.turns_away(paris)
+        self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])

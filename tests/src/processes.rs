@@ -145,12 +145,16 @@ impl Cluster {
         Pid::from_raw(text.trim().parse().ok()?)
     }
 
-    /// Kills a node with `kill -9`.
+    /// Kills a node with `kill -9`, and waits until its ports and files are free.
     pub fn kill(&self, node: Node) {
         let pid = self.pid(node);
         assert!(pid.is_some(), "{node:?} does not run");
         if let Some(pid) = pid {
             or_fail("kill the node", kill_process(pid, Signal::KILL));
+            eventually("ended", || match std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())) {
+                Ok(status) if !status.contains("(zombie)") || !status.contains("Threads:\t1\n") => Err(status),
+                _ => Ok(()),
+            });
         }
     }
 
