@@ -51,8 +51,8 @@ fn counters(totals: &Totals) -> [u64; COUNTERS] {
 #[derive(Default)]
 pub(super) struct Sampler {
     seen: Mutex<Seen>,
-    /// The status of all copies on this node at the last reading, sorted by queue.
-    last: Mutex<Arc<Vec<QueueStatus>>>,
+    /// The status of the copies on this node at the last reading, sorted by queue. Empty mirrors are left out.
+    last: Mutex<Option<Arc<Vec<QueueStatus>>>>,
 }
 
 #[derive(Default)]
@@ -132,10 +132,7 @@ impl Sampler {
         if let Ok(statuses) = tokio::time::timeout(PROMPT, &mut now).await {
             return statuses;
         }
-        let last = Arc::clone(&self.last.lock());
-        if last.is_empty() {
-            return now.await;
-        }
+        let Some(last) = self.last.lock().clone() else { return now.await };
         let find = |queue: &QueueId| {
             let nth = last.binary_search_by_key(queue, |status| status.queue).ok()?;
             last.get(nth).cloned()
@@ -302,7 +299,7 @@ pub(super) async fn run(cluster: &dyn Cluster, sampler: &Sampler) {
     let mut before: Option<Instant> = None;
     loop {
         ticks.tick().await;
-        let statuses = cluster.statuses().await;
+        let mut statuses = cluster.statuses().await;
         let (at, read) = (now(), Instant::now());
         let figures = figures::measure(&cluster.numbers(), &statuses);
         let exchanges = {
@@ -312,7 +309,9 @@ pub(super) async fn run(cluster: &dyn Cluster, sampler: &Sampler) {
         sampler.look(cluster, &statuses, read);
         sampler.compare(&figures, exchanges, before.map_or(0.0, |before| read.duration_since(before).as_secs_f64()));
         sampler.sample(&statuses, &figures, at);
-        *sampler.last.lock() = Arc::new(statuses);
+        statuses.retain(|status| status.leading || status.ready > 0);
+        statuses.shrink_to_fit();
+        *sampler.last.lock() = Some(Arc::new(statuses));
         before = Some(read);
         // Numbers can always be written as JSON.
         cluster.tell_figures(serde_json::to_string(&(at, figures)).unwrap_or_default());
@@ -356,7 +355,7 @@ mod tests {
     async fn who_looks_does_not_wait_for_busy_queues() {
         let sampler = Sampler::default();
         let queues = [1, 2, 3].map(|number| QueueStatus { ready: number, ..status(QueueId(number)) });
-        *sampler.last.lock() = Arc::new(queues.to_vec());
+        *sampler.last.lock() = Some(Arc::new(queues.to_vec()));
         let busy = || std::future::pending::<Vec<QueueStatus>>();
         let some = sampler.at_once(busy(), Some(&[QueueId(3), QueueId(9)])).await;
         assert_eq!(some.iter().map(|status| status.ready).collect::<Vec<_>>(), [3]);

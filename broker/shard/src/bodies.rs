@@ -165,6 +165,13 @@ impl Bodies {
         self.cached.insert(at, (offset, message));
     }
 
+    /// Gives back the room of a burst that is over.
+    pub(crate) fn rest(&mut self) {
+        if self.cached.is_empty() {
+            self.cached.shrink_to(4);
+        }
+    }
+
     /// Drops everything.
     pub(crate) fn clear(&mut self, budget: &mut Budget) {
         budget.used -= self.bytes;

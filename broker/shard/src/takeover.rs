@@ -82,6 +82,11 @@ impl Takeover {
         self.claimed.insert(process);
     }
 
+    /// The queue is open, so it no longer matters who has claimed.
+    pub(crate) fn forget_claims(&mut self) {
+        self.claimed.clear();
+    }
+
     /// Whether the predecessor has certainly stopped delivering.
     pub(crate) fn predecessor_over(&mut self, now: Moment) -> bool {
         if self.predecessor.is_some() && now >= self.wait_until {

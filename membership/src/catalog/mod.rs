@@ -105,7 +105,14 @@ impl State {
     /// Builds the index of a state that was read from disk or the network. The stored index is
     /// there for older programs only.
     #[must_use]
-    pub(crate) fn indexed(self) -> Self {
+    pub(crate) fn indexed(mut self) -> Self {
+        let mut last: Option<&Queue> = None;
+        for queue in self.queues.values_mut() {
+            if let Some(last) = last {
+                queue.share_with(last);
+            }
+            last = Some(queue);
+        }
         Self { index: queues::Index::of(&self.queues), ..self }
     }
 

@@ -34,7 +34,7 @@ pub struct Queue {
     /// Whether it is deleted with its last consumer.
     pub auto_delete: bool,
     /// The arguments that it was declared with.
-    pub arguments: Arguments,
+    pub arguments: Arc<Arguments>,
     /// For a queue with plan `local`: the process that it is deleted with.
     pub local: Option<Process>,
     /// The plan that its policies give it, or the default plan.
@@ -71,6 +71,16 @@ pub struct Queue {
 }
 
 impl Queue {
+    /// Keeps one copy of what both queues have alike. Queues that are made one after another mostly do.
+    pub(super) fn share_with(&mut self, other: &Self) {
+        if self.plan == other.plan {
+            self.plan = Arc::clone(&other.plan);
+        }
+        if self.arguments == other.arguments {
+            self.arguments = Arc::clone(&other.arguments);
+        }
+    }
+
     /// `queue 'x' in vhost '/'`.
     #[must_use]
     pub fn resource(&self) -> Resource {
@@ -352,13 +362,13 @@ impl State {
         };
         let enough = isr.len() >= planned_min(&plan, target.len()) as usize;
         let manual = plan.synchronization == Synchronization::Manual && enough;
-        let queue = Queue {
+        let mut queue = Queue {
             vhost: declare.vhost.clone(),
             name: declare.name.clone(),
             durable: declare.durable,
             exclusive: declare.exclusive.then_some(declare.owner),
             auto_delete: declare.auto_delete,
-            arguments: declare.arguments.clone(),
+            arguments: Arc::new(declare.arguments.clone()),
             local: (plan.placement == Placement::Local).then_some(declare.owner.process),
             assignment: Arc::new(Assignment {
                 epoch: Epoch(1),
@@ -385,6 +395,9 @@ impl State {
             bound_to: BTreeSet::new(),
             waiting_room_of: waiting_room_of.map(str::to_owned),
         };
+        if let Some((_, last)) = self.queues.last_key_value() {
+            queue.share_with(last);
+        }
         self.last_queue = id;
         self.index.insert(id, &queue);
         self.queues.insert(id, queue);

@@ -98,7 +98,7 @@ impl Operations<'_> {
         let same = (queue.durable == declare.durable || declare.exclusive)
             && queue.auto_delete == declare.auto_delete
             && queue.exclusive == declare.exclusive.then_some(declare.owner)
-            && queue.arguments == declare.arguments;
+            && *queue.arguments == declare.arguments;
         Ok(if same { Present::Queue(id, declare.name) } else { Present::No(Box::new(declare)) })
     }
 

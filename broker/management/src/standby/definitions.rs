@@ -127,7 +127,7 @@ fn describe(catalog: &State) -> Vec<Command> {
                 durable: true,
                 exclusive: false,
                 auto_delete: queue.auto_delete,
-                arguments: queue.arguments.clone(),
+                arguments: (*queue.arguments).clone(),
                 owner: NOBODY,
                 live: Vec::new(),
             })

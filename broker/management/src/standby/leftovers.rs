@@ -58,7 +58,7 @@ impl Leftover {
         let queue = catalog.queue(id).filter(|queue| queue.durable && queue.exclusive.is_none())?;
         let vhost = &queue.vhost;
         let (list, name, kind, arguments) = match &queue.waiting_room_of {
-            None => ("queues", &queue.name, queue.kind().name(), &queue.arguments),
+            None => ("queues", &queue.name, queue.kind().name(), &*queue.arguments),
             Some(name) => {
                 let exchange = catalog.exchange(vhost, name).ok()?;
                 ("exchanges", name, exchange.kind.name(), &exchange.arguments)

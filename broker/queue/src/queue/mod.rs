@@ -187,6 +187,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
+    /// Gives back the room of a burst that is over.
+    pub fn shrink(&mut self) {
+        if self.holds.is_empty() {
+            self.holds.shrink_to(3);
+        }
+    }
+
     /// Opens the queue, as all claims have arrived or are too late. Messages that nobody claimed
     /// may be delivered to anybody.
     pub fn open(&mut self) {

@@ -237,6 +237,11 @@ impl Leader {
     pub(crate) fn rest(&mut self) {
         self.waiting.shrink_to_fit();
         self.questions.rest();
+        self.supply.bodies.rest();
+        if let Some(queue) = self.queue.as_mut().filter(|queue| queue.is_open()) {
+            queue.shrink();
+            self.takeover.forget_claims();
+        }
     }
 
     /// A link to a node broke. Its consumers get nothing until the node has claimed again, and it
