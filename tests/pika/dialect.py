@@ -19,13 +19,13 @@ MADE = [
 ]
 READ = """nodes nodes/node-1/drain nodes/none/drain queues?name=plain queues/rebalance policies policies/explain?vhost=/&queue=plain
 parameters parameters/shovel parameters/shovel/%2F parameters/shovel/none parameters/shovel/%2F/s parameters/shovel/%2F/none
-shovels federation-links sites users vhosts""".split()
+shovels federation-links sites users vhosts"""
 POSTED = [
     ("queues/%2F/plain/actions", {"action": "sync"}), ("queues/%2F/none/actions", {"action": "sync"}),
     ("policies/diff", {"file": "f", "text": '[[policy]]\nname = "p"\npattern = ""\nmode = "mirror"'}),
 ]
 DELETED = """shovels/vhost/%2F/t parameters/shovel/%2F/s vhost-limits/v user-limits/nobody topic-permissions/v/nobody
-permissions/v/nobody vhosts/v users/nobody nodes/none""".split()
+permissions/v/nobody vhosts/v users/nobody nodes/none"""
 
 
 def ask(node: Node, method: str, path: str, body=None, login: str = "guest:guest") -> list[str]:
@@ -56,10 +56,10 @@ def answers(node: Node) -> dict[str, str]:
     for path, body in MADE:
         note("PUT", path, body, ["guest:guest", "guest:guest", "reader:p"])
     note("GET", "queues", None, ["nobody:p", "nobody:wrong"])
-    for path in READ:
+    for path in READ.split():
         note("GET", path, None, ["guest:guest", "reader:p"])
     for path, body in POSTED:
         note("POST", path, body, ["guest:guest", "reader:p"])
-    for path in DELETED:
+    for path in DELETED.split():
         note("DELETE", path, None, ["reader:p", "guest:guest", "guest:guest"])
     return seen
