@@ -6,6 +6,7 @@ use std::sync::Arc;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use warren_peer::catalog::catalog_server::{Catalog, CatalogServer};
 use warren_peer::catalog::{
@@ -25,11 +26,16 @@ use crate::raft::{Raft, TypeConfig};
 /// The service of one node.
 pub(crate) struct Service {
     core: Arc<Core>,
+    /// A Raft that starts acts as if it had just heard its last leader, and refuses votes until this moment.
+    votes_from: Instant,
 }
 
 impl Service {
+    /// To be called once Raft has started.
     pub(crate) fn server(core: Arc<Core>) -> CatalogServer<Self> {
-        CatalogServer::new(Self { core }).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
+        let votes_from = Instant::now() + core.config.timing.raft_lease;
+        let server = CatalogServer::new(Self { core, votes_from });
+        server.max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
     }
 
     /// Accepts only calls that come from the same cluster and are meant for this node. A node without a
@@ -102,6 +108,10 @@ impl Catalog for Service {
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let question: VoteRequest<u64> = self.payload(request)?;
+        // A late answer costs the candidate less than a second election.
+        if Instant::now() <= self.votes_from {
+            tokio::time::sleep_until(self.votes_from).await;
+        }
         answer(&self.raft()?.vote(question).await.map_err(failed)?)
     }
 

@@ -6,6 +6,8 @@ mod cluster;
 
 use std::time::{Duration, Instant};
 
+use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::{LogId, Vote};
 use tonic::Code;
 use warren_membership::catalog::Command;
 use warren_membership::{
@@ -168,6 +170,27 @@ async fn all_nodes_restart() {
     for node in &cluster.nodes {
         assert!(node.has_vhost("kept"));
     }
+}
+
+/// The Raft lease is long here, so that the node is certainly asked within its first one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_just_started_refuses_no_vote() {
+    let timing = Timing { raft_lease: Duration::from_secs(1), ..Timing::default() };
+    let mut cluster = Cluster::with(3, timing).await;
+    let leader = cluster.raft_leader().await;
+    let candidate = cluster.nodes[leader].membership().process().node.0;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.remove(leader);
+    cluster.begin_restart(1).await;
+
+    let voter = cluster.nodes[0].membership();
+    let header = Some(Header { cluster: voter.cluster().unwrap().0, from: candidate, to: voter.process().node.0 });
+    let vote = Vote::new(100, candidate);
+    let question = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
+    let body = postcard::to_stdvec(&question).unwrap().into();
+    let mut client = CatalogClient::connect(format!("http://{}", voter.address())).await.unwrap();
+    let answer = client.vote(Payload { header, body, index: 0 }).await.unwrap().into_inner();
+    assert!(postcard::from_bytes::<VoteResponse<u64>>(&answer.body).unwrap().vote_granted);
 }
 
 #[tokio::test(flavor = "multi_thread")]
