@@ -50,7 +50,7 @@ pub fn next_handovers(state: &State, live: &BTreeSet<Process>, most: usize) -> V
     let mut moves = Vec::new();
     for node in state.nodes().filter(|node| !node.is_willing()) {
         let Some(led) = state.index.led.get(&node.process) else { continue };
-        let led = led.iter().filter_map(|id| Some((*id, state.queues.get(id)?)));
+        let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
         let (under_way, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
         let due = due.into_iter().filter_map(|(id, queue)| {
             let to = state.successor(queue, live)?;
@@ -79,7 +79,7 @@ pub fn next_moves_within_reach(
     let mut moves = Vec::new();
     for process in live.iter().filter(|process| missed(process.node) > 0) {
         let Some(led) = state.index.led.get(process) else { continue };
-        let led = led.iter().filter_map(|id| Some((*id, state.queues.get(id)?)));
+        let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
         let (under_way, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
         let due = due.into_iter().filter(|(_, queue)| queue.plan.group.is_none()).filter_map(|(id, queue)| {
             let reached = state.able(queue, live).filter(|to| !apart.contains(&(process.node, *to)));
@@ -182,7 +182,7 @@ impl State {
         let mut of = Led::default();
         let Some(known) = self.nodes.get(&node) else { return of };
         let (process, stopping) = (known.process, known.stopping);
-        for queue in self.index.led.get(&process).into_iter().flatten().filter_map(|id| self.queues.get(id)) {
+        for queue in self.index.led.get(&process).into_iter().flatten().filter_map(|id| self.queue(*id)) {
             if self.able(queue, live).next().is_some() {
                 of.movable += 1;
             } else if self.has_another(queue, node, live) && !(stopping && queue.plan.unclean_after_stop == Some(0)) {
@@ -208,7 +208,7 @@ impl State {
         let Some(process) = self.nodes.get(&node).map(|node| node.process) else { return Vec::new() };
         let led = self.index.led.get(&process).into_iter().flatten().copied();
         let stuck = |id: &QueueId| {
-            self.queues.get(id).is_some_and(|queue| {
+            self.queue(*id).is_some_and(|queue| {
                 queue.plan.placement != Placement::Local
                     && self.able(queue, live).next().is_none()
                     && !self.has_another(queue, node, live)
@@ -282,8 +282,8 @@ impl State {
 
     /// Cancels all planned handovers to this node.
     fn unplan(&mut self, node: NodeId, changes: &mut Vec<Change>) {
-        let planned = |(_, queue): &(&QueueId, &Queue)| queue.handover == Some(node);
-        let planned: Vec<QueueId> = self.queues.iter().filter(planned).map(|(id, _)| *id).collect();
+        let planned = self.queues().filter(|(_, queue)| queue.handover == Some(node));
+        let planned: Vec<QueueId> = planned.map(|(id, _)| id).collect();
         for id in planned {
             self.amend(id, changes, |queue, _| queue.handover = None);
         }
@@ -294,7 +294,7 @@ impl State {
     pub(super) fn plan_handovers(&mut self, moves: &[(QueueId, Epoch, NodeId)], changes: &mut Vec<Change>) -> Outcome {
         let mut planned = 0;
         for (id, epoch, to) in moves {
-            let fits = self.queues.get(id).is_some_and(|queue| {
+            let fits = self.queue(*id).is_some_and(|queue| {
                 let assignment = &queue.assignment;
                 let member = self.nodes.get(to).filter(|node| node.is_willing()).map(|node| node.process.member());
                 assignment.epoch == *epoch

@@ -30,7 +30,7 @@ impl State {
         for (source, exchange) in &vhost.exchanges {
             for binding in &exchange.bindings {
                 let bound_to = match &binding.destination {
-                    Destination::Queue(id) => self.queues.get(id).map(|queue| &queue.bound_to),
+                    Destination::Queue(id) => self.queue(*id).map(|queue| &queue.bound_to),
                     Destination::Exchange(name) => vhost.exchanges.get(name).map(|exchange| &exchange.bound_to),
                 };
                 let known = bound_to.is_some_and(|bound_to| bound_to.contains(source));

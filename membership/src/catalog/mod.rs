@@ -8,6 +8,7 @@
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`:
 //!   de-duplicating exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
+//! - `sharing.rs`: one copy in memory of what queues have alike
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)
 //! - `synchronization.rs`: manual synchronization (§5.3)
@@ -47,6 +48,7 @@ mod reconfigure;
 pub mod refusal;
 mod replication;
 mod retries;
+mod sharing;
 mod shortlist;
 pub mod streams;
 mod synchronization;
@@ -86,7 +88,8 @@ pub struct State {
     retired: BTreeSet<Member>,
     vhosts: BTreeMap<String, Vhost>,
     users: BTreeMap<String, User>,
-    queues: BTreeMap<QueueId, Queue>,
+    /// Boxed, since ascending keys leave the nodes of a map half empty.
+    queues: BTreeMap<QueueId, Box<Queue>>,
     policies: policies::Policies,
     /// The node that leads the queues of each primary-backup group.
     primaries: BTreeMap<Group, NodeId>,
@@ -106,12 +109,8 @@ impl State {
     /// there for older programs only.
     #[must_use]
     pub(crate) fn indexed(mut self) -> Self {
-        let mut last: Option<&Queue> = None;
-        for queue in self.queues.values_mut() {
-            if let Some(last) = last {
-                queue.share_with(last);
-            }
-            last = Some(queue);
+        for id in self.queues.keys().copied().collect::<Vec<_>>() {
+            self.share(id);
         }
         Self { index: queues::Index::of(&self.queues), ..self }
     }

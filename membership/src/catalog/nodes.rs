@@ -161,7 +161,7 @@ impl State {
     fn drop_member(&mut self, gone: Member, changes: &mut Vec<Change>) {
         for id in self.index.hosted.get(&gone.node).cloned().unwrap_or_default() {
             let held = |queue: &super::Queue| queue.assignment.counts(&gone);
-            if self.queues.get(&id).is_some_and(held) {
+            if self.queue(id).is_some_and(held) {
                 self.amend(id, changes, |_, assignment| leave_sets(assignment, |member| *member == gone));
             }
             self.end_epoch_of(id, gone, changes);
@@ -171,7 +171,7 @@ impl State {
     /// Takes the leadership from a member that is gone: a leader must be in sync.
     fn end_epoch_of(&mut self, id: QueueId, gone: Member, changes: &mut Vec<Change>) {
         let led = |queue: &super::Queue| queue.assignment.leader.is_some_and(|leader| leader.member() == gone);
-        if self.queues.get(&id).is_some_and(led) {
+        if self.queue(id).is_some_and(led) {
             self.elect_one(id, &Electable::new(), &BTreeSet::new(), false, changes);
         }
     }
@@ -195,7 +195,7 @@ impl State {
     /// that is lost leaves the sets like a lost disk.
     fn mark_damaged(&mut self, id: QueueId, process: &Process, damage: Option<Damage>, changes: &mut Vec<Change>) {
         let known = |queue: &super::Queue| queue.assignment.damaged.get(process) == damage.as_ref();
-        if self.queues.get(&id).is_none_or(known) {
+        if self.queue(id).is_none_or(known) {
             return;
         }
         self.amend(id, changes, |_, assignment| {
@@ -208,7 +208,7 @@ impl State {
             }
         });
         let counts = |queue: &super::Queue| queue.assignment.isr.contains(&process.member());
-        if !self.queues.get(&id).is_some_and(counts) {
+        if !self.queue(id).is_some_and(counts) {
             self.end_epoch_of(id, process.member(), changes);
         }
     }
@@ -230,7 +230,7 @@ impl State {
         let hosted = self.index.hosted.get(&node).cloned().unwrap_or_default();
         let last: Vec<QueueId> = hosted.iter().copied().filter(|id| self.is_last_copy(*id, node)).collect();
         if let (Some(first), false) = (last.first(), force) {
-            let example = self.queues.get(first).map_or("", |queue| &queue.name);
+            let example = self.queue(*first).map_or("", |queue| &queue.name);
             return Err(Refusal::Node(format!(
                 "node '{name}' has the last in-sync copy of {} queue(s), '{example}' among them; \
                  start it until they are mirrored elsewhere, or give those queues up with force",
@@ -254,7 +254,7 @@ impl State {
             });
             self.replan(id, changes);
             let leaderless = |queue: &super::Queue| queue.assignment.leader.is_none_or(|leader| leader.node == node);
-            if self.queues.get(&id).is_some_and(leaderless) {
+            if self.queue(id).is_some_and(leaderless) {
                 self.elect_one(id, &electable, &BTreeSet::new(), false, changes);
             }
         }
@@ -265,7 +265,7 @@ impl State {
     /// Whether no other node has an in-sync, eligible or trailing copy. False for queues that are
     /// deleted with the node's process anyway.
     fn is_last_copy(&self, id: QueueId, node: NodeId) -> bool {
-        self.queues.get(&id).is_some_and(|queue| {
+        self.queue(id).is_some_and(|queue| {
             let mut holders =
                 queue.assignment.isr.iter().chain(&queue.assignment.eligible).chain(&queue.assignment.trailing);
             queue.local.is_none_or(|home| home.node != node) && holders.all(|member| member.node == node)

@@ -238,7 +238,7 @@ impl State {
     /// Computes the plan of one queue again. The nodes that the plan wants become the target, and
     /// the other replicas leave step by step (§6.6).
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
-        let Some(queue) = self.queues.get(&id) else { return };
+        let Some(queue) = self.queue(id) else { return };
         let plan = self.plan_of(&queue.vhost, &queue.name, queue.durable, queue.exclusive.is_some(), &queue.arguments);
         // It does not matter which nodes are alive: one that is away for a while gets its copy when
         // it is back.

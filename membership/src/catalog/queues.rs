@@ -71,16 +71,6 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Keeps one copy of what both queues have alike. Queues that are made one after another mostly do.
-    pub(super) fn share_with(&mut self, other: &Self) {
-        if self.plan == other.plan {
-            self.plan = Arc::clone(&other.plan);
-        }
-        if self.arguments == other.arguments {
-            self.arguments = Arc::clone(&other.arguments);
-        }
-    }
-
     /// `queue 'x' in vhost '/'`.
     #[must_use]
     pub fn resource(&self) -> Resource {
@@ -168,7 +158,7 @@ fn leave<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<QueueId>>, key: &K, id: QueueId
 
 impl Index {
     /// Builds the index of all queues.
-    pub(super) fn of(queues: &BTreeMap<QueueId, Queue>) -> Self {
+    pub(super) fn of(queues: &BTreeMap<QueueId, Box<Queue>>) -> Self {
         let mut index = Self::default();
         queues.iter().for_each(|(id, queue)| index.insert(*id, queue));
         index
@@ -274,7 +264,7 @@ impl State {
         declare.check_name()?;
         let resource = || Resource::queue(&declare.vhost, &declare.name);
         let found = self.vhost(&declare.vhost)?.queues.get(&declare.name);
-        let Some((id, queue)) = found.and_then(|id| Some((*id, self.queues.get(id)?))) else {
+        let Some((id, queue)) = found.and_then(|id| Some((*id, self.queue(*id)?))) else {
             self.check_room(&declare.vhost, &declare.name)?;
             arguments::check_queue(declare)?;
             if self.checks_retries() {
@@ -362,7 +352,7 @@ impl State {
         };
         let enough = isr.len() >= planned_min(&plan, target.len()) as usize;
         let manual = plan.synchronization == Synchronization::Manual && enough;
-        let mut queue = Queue {
+        let queue = Queue {
             vhost: declare.vhost.clone(),
             name: declare.name.clone(),
             durable: declare.durable,
@@ -395,12 +385,10 @@ impl State {
             bound_to: BTreeSet::new(),
             waiting_room_of: waiting_room_of.map(str::to_owned),
         };
-        if let Some((_, last)) = self.queues.last_key_value() {
-            queue.share_with(last);
-        }
         self.last_queue = id;
         self.index.insert(id, &queue);
-        self.queues.insert(id, queue);
+        self.queues.insert(id, Box::new(queue));
+        self.share(id);
         changes.extend([Change::QueueDeclared(id), Change::Queue(id)]);
         Ok(id)
     }

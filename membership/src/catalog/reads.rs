@@ -33,24 +33,23 @@ impl State {
     /// A queue by its id.
     #[must_use]
     pub fn queue(&self, queue: QueueId) -> Option<&Queue> {
-        self.queues.get(&queue)
+        self.queues.get(&queue).map(Box::as_ref)
     }
 
     /// All queues, by id.
     pub fn queues(&self) -> impl ExactSizeIterator<Item = (QueueId, &Queue)> {
-        self.queues.iter().map(|(id, queue)| (*id, queue))
+        self.queues.iter().map(|(id, queue)| (*id, &**queue))
     }
 
     /// The queues with a higher id than this, by id.
     pub fn queues_above(&self, last: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
-        self.queues.range((Bound::Excluded(last), Bound::Unbounded)).map(|(id, queue)| (*id, queue))
+        self.queues.range((Bound::Excluded(last), Bound::Unbounded)).map(|(id, queue)| (*id, &**queue))
     }
 
     /// A queue by its name.
     pub fn queue_named(&self, vhost: &str, name: &str) -> Result<(QueueId, &Queue), Refusal> {
         let id = self.vhost(vhost)?.queues.get(name);
-        id.and_then(|id| Some((*id, self.queues.get(id)?)))
-            .ok_or_else(|| Refusal::NotFound(Resource::queue(vhost, name)))
+        id.and_then(|id| Some((*id, self.queue(*id)?))).ok_or_else(|| Refusal::NotFound(Resource::queue(vhost, name)))
     }
 
     /// A vhost by its name.
@@ -185,7 +184,7 @@ impl State {
 
     /// Whether a replica that may lead the queue is alive.
     pub(super) fn could_lead(&self, queue: QueueId, live: &BTreeSet<Process>) -> bool {
-        self.queues.get(&queue).is_some_and(|queue| {
+        self.queue(queue).is_some_and(|queue| {
             let assignment = &queue.assignment;
             live.iter().any(|process| {
                 let member = process.member();

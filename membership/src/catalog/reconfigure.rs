@@ -16,7 +16,7 @@ use super::replication::{Compared, set_isr};
 /// to `most` commands. The controller proposes them and asks again when they are applied.
 #[must_use]
 pub fn next_reconfiguration(state: &State, live: &BTreeSet<Process>, most: usize) -> Vec<Command> {
-    let queues = state.index.moving.iter().filter_map(|id| Some((*id, state.queues.get(id)?)));
+    let queues = state.index.moving.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
     let steps = queues.filter_map(|(id, queue)| next_step(state, id, queue, live));
     steps.chain(state.group_steps(live)).take(most).collect()
 }

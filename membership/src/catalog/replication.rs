@@ -57,7 +57,7 @@ impl State {
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        let before = Amended::from(&*queue);
+        let before = Amended::from(&**queue);
         let current = queue.assignment.epoch;
         let mut assignment = Assignment::clone(&queue.assignment);
         assignment.version = assignment.version.next();
@@ -78,12 +78,13 @@ impl State {
         });
         queue.assignment = Arc::new(assignment);
         self.index.amend(id, &before, queue);
+        self.share(id);
         changes.push(Change::Queue(id));
     }
 
     /// Returns the queue if its epoch and version are still the expected ones.
     pub(super) fn compared(&self, id: QueueId, compared: Compared) -> Result<&Queue, Refusal> {
-        let queue = self.queues.get(&id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
+        let queue = self.queue(id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
         let now = (queue.assignment.epoch, queue.assignment.version);
         if now == compared {
             return Ok(queue);
@@ -169,8 +170,7 @@ impl State {
         let mut due: BTreeSet<QueueId> = led_by_gone.flat_map(|(_, queues)| queues).copied().collect();
         due.extend(&self.index.down);
         due.extend(self.move_on(&electable, changes));
-        let in_epoch =
-            |(id, epoch): &&(QueueId, Epoch)| self.queues.get(id).is_some_and(|q| q.assignment.epoch == *epoch);
+        let in_epoch = |(id, epoch): &&(QueueId, Epoch)| self.queue(*id).is_some_and(|q| q.assignment.epoch == *epoch);
         due.extend(listed.iter().filter(in_epoch).map(|(id, _)| *id));
 
         let (mut led, mut down) = (0, 0);
@@ -192,7 +192,7 @@ impl State {
     /// Removes a dead replica from a queue's in-sync or trailing set, but never the last in-sync
     /// member (§1).
     pub(super) fn shrink(&mut self, id: QueueId, gone: Member, changes: &mut Vec<Change>) {
-        let Some(queue) = self.queues.get(&id) else { return };
+        let Some(queue) = self.queue(id) else { return };
         let assignment = &queue.assignment;
         let leads = assignment.leader.is_some_and(|leader| leader.member() == gone);
         if assignment.leader.is_some() && assignment.trailing.contains(&gone) {
@@ -221,7 +221,7 @@ impl State {
         released: bool,
         changes: &mut Vec<Change>,
     ) -> Option<Process> {
-        let queue = self.queues.get(&id)?;
+        let queue = self.queue(id)?;
         let old = &queue.assignment;
         let candidate = |set: &BTreeSet<Member>| {
             let processes = old.replicas.iter().filter_map(|node| electable.get(node));

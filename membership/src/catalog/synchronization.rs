@@ -46,7 +46,7 @@ impl State {
         live: &[Process],
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
-        let queue = self.queues.get(&id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
+        let queue = self.queue(id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
         let assignment = &queue.assignment;
         let processes = live.iter().filter(|process| self.is_registered(process)).map(|process| process.member());
         let called: BTreeSet<Member> = processes.filter(|member| lacks(assignment, member)).collect();
@@ -73,7 +73,7 @@ impl State {
     pub(super) fn weigh_copies(&mut self, node: NodeId, changes: &mut Vec<Change>) {
         for id in self.index.hosted.get(&node).cloned().unwrap_or_default() {
             let manual = |queue: &Queue| queue.plan.synchronization == Synchronization::Manual;
-            if self.queues.get(&id).is_some_and(manual) {
+            if self.queue(id).is_some_and(manual) {
                 self.amend(id, changes, |_, _| {});
             }
         }

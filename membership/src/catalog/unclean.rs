@@ -242,7 +242,7 @@ impl State {
     /// Whether the queue has no leader and its replicas should offer their logs (§6.3).
     #[must_use]
     pub fn asks_for_offers(&self, id: QueueId) -> bool {
-        self.queues.get(&id).is_some_and(|queue| {
+        self.queue(id).is_some_and(|queue| {
             let assignment = &queue.assignment;
             assignment.leader.is_none() && (assignment.last_resort || !assignment.trailing.is_empty())
         })
@@ -257,7 +257,7 @@ impl State {
         end: LogEnd,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
-        let queue = self.queues.get(&id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
+        let queue = self.queue(id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
         let assignment = &queue.assignment;
         let trails = assignment.trailing.contains(&process.member());
         let may = trails || (assignment.last_resort && assignment.replicas.contains(&process.node));
@@ -280,7 +280,7 @@ impl State {
         let electable = self.electable(live, &[]);
         let (mut led, mut down) = (0, 0);
         for (id, epoch, last_resort) in queues {
-            let Some(queue) = self.queues.get(id) else { continue };
+            let Some(queue) = self.queue(*id) else { continue };
             let old = &queue.assignment;
             if old.leader.is_some() || old.epoch != *epoch {
                 continue;

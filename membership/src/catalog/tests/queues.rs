@@ -267,3 +267,17 @@ fn clients_may_ask_where_the_leader_is() {
         world.ok(Command::DeleteQueue { queue: id, compared: None });
     }
 }
+
+#[test]
+fn equal_assignments_are_in_memory_once_also_after_a_failover() {
+    let mut world = World::of(3);
+    for number in 0..300 {
+        world.declare(durable(&format!("q{number}")));
+    }
+    let copies = |state: &State| {
+        state.queues().map(|(_, queue)| std::sync::Arc::as_ptr(&queue.assignment)).collect::<BTreeSet<_>>().len()
+    };
+    assert!(copies(&world.state) <= 6, "{}", copies(&world.state));
+    world.elect(&live(&[1]), &live(&[2, 3]));
+    assert!(copies(&world.state) <= 12, "{}", copies(&world.state));
+}

@@ -1,0 +1,33 @@
+//! Keeps one copy of what queues have alike. Those that are made one after another mostly have the same
+//! plan and arguments, and one of a few assignments.
+
+use std::sync::Arc;
+
+use warren_replication::types::QueueId;
+
+use super::State;
+
+/// With how many earlier queues one is compared. Three nodes can stand in six orders.
+const NEIGHBOURS: usize = 8;
+
+impl State {
+    /// Lets a queue use the plan, arguments and assignment of those before it, where they are equal.
+    pub(super) fn share(&mut self, id: QueueId) {
+        let mut queues = self.queues.range_mut(..=id).rev().map(|(_, queue)| queue);
+        let Some(queue) = queues.next() else { return };
+        let (mut plan, mut arguments, mut assignment) = (false, false, false);
+        for other in queues.take(NEIGHBOURS) {
+            plan = plan || share(&mut queue.plan, &other.plan);
+            arguments = arguments || share(&mut queue.arguments, &other.arguments);
+            assignment = assignment || share(&mut queue.assignment, &other.assignment);
+        }
+    }
+}
+
+fn share<T: PartialEq>(own: &mut Arc<T>, other: &Arc<T>) -> bool {
+    let equal = own == other;
+    if equal {
+        *own = Arc::clone(other);
+    }
+    equal
+}
