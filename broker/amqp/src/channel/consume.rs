@@ -132,8 +132,7 @@ impl Channel {
             reading,
             site,
         };
-        self.queues.insert(queue);
-        self.taken_from.insert(queue);
+        self.queues.note(queue, true, |queue| ctx.has_queue(queue));
         self.tags.insert(tag.clone(), number);
         let asks = consume.arguments.get(origin::HEADER).is_some_and(|asks| asks.as_bool() == Some(true));
         let home = (asks || spec.site.is_some())
@@ -261,8 +260,7 @@ impl Channel {
         let queue_name = self.queue_name(&get.queue)?.to_owned();
         let queue = ctx.operate(|operations| operations.queue_to_take_from(&queue_name, "basic.get"))?;
         let number = ctx.next_number();
-        self.queues.insert(queue);
-        self.taken_from.insert(queue);
+        self.queues.note(queue, true, |queue| ctx.has_queue(queue));
         self.waiting = Some(Waiting::Get { get: number, no_ack: get.no_ack, queue: queue_name });
         ctx.batch.push(queue, Local::Get(ctx.consumer_key(self.number, number)));
         Ok(())

@@ -11,6 +11,7 @@
 //! - `streams.rs` handles what is different for streams
 //! - `topology.rs` declares and deletes exchanges, queues and bindings
 //! - `tx.rs` keeps publishes and acknowledgements of transactions until the commit
+//! - `used.rs` remembers the queues to tell when the channel closes
 //!
 //! A command may have to wait for the catalog or for a queue's answer. It then sets
 //! [`Channel::waiting`], and all later commands of this channel are deferred until it is done.
@@ -42,6 +43,7 @@ pub mod streams;
 pub mod topology;
 mod tx;
 pub mod unacked;
+mod used;
 
 use barrier::{Barrier, Left};
 use confirms::{Answer, ConfirmBook};
@@ -53,6 +55,7 @@ use reply::Requester;
 use topology::{AfterAgreement, AfterCount, Deletion};
 use tx::{Commit, Transaction};
 use unacked::Unacked;
+use used::UsedQueues;
 
 /// An open channel.
 pub struct Channel {
@@ -88,10 +91,7 @@ pub struct Channel {
     scratch: bytes::BytesMut,
     /// The last declared queue: an empty queue name means this one.
     last_queue: String,
-    /// Queues that have to be told when the channel closes.
-    queues: FxHashSet<QueueId>,
-    /// Those of `queues` that the channel has consumed or got messages from.
-    taken_from: FxHashSet<QueueId>,
+    queues: UsedQueues,
     publisher: Publisher,
     waiting: Option<Waiting>,
     patience: Patience,
@@ -185,8 +185,7 @@ impl Channel {
             streams: FxHashMap::default(),
             scratch: bytes::BytesMut::new(),
             last_queue: String::new(),
-            queues: FxHashSet::default(),
-            taken_from: FxHashSet::default(),
+            queues: UsedQueues::default(),
             publisher: Publisher::default(),
             waiting: None,
             patience: Patience::default(),
@@ -367,9 +366,9 @@ impl Channel {
         let consumed: FxHashSet<QueueId> = self.consumers.values().map(Consumer::queue).collect();
         let publishes = self.confirms.waiting() > 0;
         let mut left = Vec::new();
-        for queue in self.queues {
+        for (queue, taken_from) in self.queues.all() {
             ctx.batch.push(queue, Local::ChannelClosed { session: self.session });
-            if publishes || self.taken_from.contains(&queue) {
+            if publishes || taken_from {
                 left.push(Left { queue, consumed: consumed.contains(&queue) });
             }
         }

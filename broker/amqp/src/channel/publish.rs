@@ -118,7 +118,7 @@ impl Channel {
     }
 
     fn publish_to(&mut self, ctx: &mut Context, queue: QueueId, sequence: u64, message: Message) {
-        self.queues.insert(queue);
+        self.queues.note(queue, false, |queue| ctx.has_queue(queue));
         ctx.batch.publish(queue, self.session, sequence, message);
     }
 
@@ -141,7 +141,7 @@ impl Channel {
         self.note_due(ctx);
         if let Some(Waiting::Commit(commit)) = &mut self.waiting {
             // A commit does not fail because a queue was deleted meanwhile.
-            commit.refused |= !kept && ctx.server.broker.catalog().queue(queue).is_some();
+            commit.refused |= !kept && ctx.has_queue(queue);
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use warren_broker::tally::Tally;
 use warren_membership::catalog::{Command, Outcome, Owner};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::Message;
-use warren_replication::types::Process;
+use warren_replication::types::{Process, QueueId};
 
 use super::AmqpServer;
 use super::fault::Fault;
@@ -102,6 +102,11 @@ impl Context {
     #[must_use]
     pub fn broker(&self) -> &dyn Broker {
         &*self.server.broker
+    }
+
+    /// Whether a queue still exists.
+    pub(crate) fn has_queue(&self, queue: QueueId) -> bool {
+        self.broker().catalog().queue(queue).is_some()
     }
 
     /// Runs an operation on exchanges, queues or bindings as this connection's user.
