@@ -2,6 +2,7 @@
 //! the drill and removed afterwards.
 
 use std::path::{Path, PathBuf};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -37,6 +38,8 @@ pub(super) struct Local {
     clocks: bool,
     /// What an existing cluster still needs to be as before, if the drill ends early.
     repairs: Vec<Fault>,
+    /// The nodes that the drill has started. One that hangs early has no pid file.
+    started: Vec<Child>,
 }
 
 fn jumps(plan: &Plan) -> bool {
@@ -76,7 +79,15 @@ impl Local {
     }
 
     fn of(layout: Layout) -> Self {
-        Self { layout, network: None, own: None, disks: Vec::new(), clocks: false, repairs: Vec::new() }
+        Self {
+            layout,
+            network: None,
+            own: None,
+            disks: Vec::new(),
+            clocks: false,
+            repairs: Vec::new(),
+            started: Vec::new(),
+        }
     }
 
     /// Makes three nodes for this drill, with this policy file. With `witness`, the third only votes.
@@ -155,16 +166,11 @@ impl Local {
         Ok(())
     }
 
-    fn down(&self) {
-        for node in &self.layout.nodes {
-            if let Some(pid) = process::running(node) {
-                // Frozen nodes are killed, too. If this fails, removing the folder fails and
-                // reports it.
-                let _ = process::signal(pid, Signal::KILL, "kill");
-            }
-        }
+    fn down(&mut self) {
+        // Frozen nodes are killed, too. If this fails, removing the folder fails and reports it.
+        self.started.retain_mut(|node| node.kill().is_ok());
         let deadline = Instant::now() + PATIENCE;
-        while self.layout.nodes.iter().any(|node| process::running(node).is_some()) && Instant::now() < deadline {
+        while self.started.iter_mut().any(|node| matches!(node.try_wait(), Ok(None))) && Instant::now() < deadline {
             std::thread::sleep(GLANCE);
         }
         for disk in &self.disks {
@@ -192,7 +198,7 @@ impl Local {
         process::signal(pid, signal, action).map_err(|error| error.to_string())
     }
 
-    fn start(&self, name: &str) -> Result<(), String> {
+    fn start(&mut self, name: &str) -> Result<(), String> {
         let node = self.node(name)?;
         // A process that was just killed may not be gone yet.
         self.until_ended(name)?;
@@ -204,7 +210,9 @@ impl Local {
             within.extend(clock::prefix(&node.folder)?);
         }
         // The node may outlive the drill, so nobody waits for it. It writes its own pid file.
-        process::start_within(&within, node).map(drop).map_err(|error| error.to_string())
+        let started = process::start_within(&within, node).map_err(|error| error.to_string())?;
+        self.started.push(started);
+        Ok(())
     }
 
     fn until_ended(&self, name: &str) -> Result<(), String> {
