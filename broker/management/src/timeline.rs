@@ -3,6 +3,7 @@
 //! memory; an answer merges the notes of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
@@ -73,7 +74,8 @@ impl Timeline {
 /// What a node saw last.
 struct Seen {
     nodes: BTreeMap<String, NodeRow>,
-    leaders: BTreeMap<QueueId, NodeId>,
+    /// Shared with the last look while nothing moves: there may be very many.
+    leaders: Arc<BTreeMap<QueueId, NodeId>>,
     policies: (u64, Vec<Policy>),
 }
 
@@ -84,7 +86,7 @@ impl Seen {
         let leads = |nodes: &BTreeMap<String, NodeRow>| nodes.values().map(|node| node.leads).collect::<Vec<_>>();
         let leaders = match before.filter(|before| leads(&before.nodes) == leads(&nodes)) {
             Some(before) => before.leaders.clone(),
-            None => leaders(&catalog),
+            None => Arc::new(leaders(&catalog)),
         };
         let revision = catalog.policies().revision();
         let policies = match before.filter(|before| before.policies.0 == revision) {
@@ -112,8 +114,11 @@ impl Seen {
 
     /// Queues that others lead now, a sentence for each pair of nodes.
     fn elections(&self, before: &Self, catalog: &State) -> Vec<String> {
+        if Arc::ptr_eq(&self.leaders, &before.leaders) {
+            return Vec::new();
+        }
         let mut moved: BTreeMap<(NodeId, NodeId), Vec<QueueId>> = BTreeMap::new();
-        for (queue, leader) in &self.leaders {
+        for (queue, leader) in &*self.leaders {
             if let Some(was) = before.leaders.get(queue).filter(|was| *was != leader) {
                 moved.entry((*was, *leader)).or_default().push(*queue);
             }
