@@ -426,7 +426,7 @@ impl Management {
     /// What the other nodes ask, for the server of their gRPC services.
     #[must_use]
     pub fn for_nodes(&self) -> tonic::service::Routes {
-        local::beside(tonic::service::Routes::default(), routes::router(self.0.clone()))
+        local::routes(routes::router(self.0.clone()))
     }
 }
 

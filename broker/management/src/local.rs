@@ -291,8 +291,8 @@ impl Nodes {
     }
 }
 
-/// Adds what the other nodes ask to the gRPC services that they use.
-pub(super) fn beside(services: Routes, api: Router) -> Routes {
+/// What the other nodes ask, as routes that their gRPC services can be added to.
+pub(super) fn routes(api: Router) -> Routes {
     let others = async move |mut request: Request| {
         let from = request.extensions().get::<Option<Peer>>().copied().flatten();
         let Some(Peer { address, is_trusted }) = from.filter(|_| request.uri().path().starts_with(PREFIX)) else {
@@ -302,5 +302,5 @@ pub(super) fn beside(services: Routes, api: Router) -> Routes {
         request.extensions_mut().insert(ConnectInfo(caller));
         api.oneshot(request).await.into_response()
     };
-    services.into_axum_router().fallback(others).into()
+    Router::new().fallback(others).into()
 }
