@@ -1,13 +1,16 @@
 """A standby site: it follows, takes over as planned and by force, and gives back."""
 
 import json
+import pathlib
 import subprocess
+import tempfile
 import threading
 import time
 import unittest
 
 import pika
 from cluster import BROKEN_OFF, WARREN, Cluster, NotYet, eventually
+from secured import Authority
 
 KEPT = pika.BasicProperties(delivery_mode=2)
 
@@ -65,6 +68,17 @@ def kill(site):
 class Standby(unittest.TestCase):
     def sites(self, nodes):
         return [self.enterContext(Cluster(None, nodes, name)) for name in ("berlin", "paris")]
+
+    def behind_by(self, messages):
+        """Two sites and a channel at the first. The second has no memory for copies."""
+        berlin = self.enterContext(Cluster(None, 1, "berlin"))
+        paris = self.enterContext(Cluster(None, 1, "paris", 'alarms.memory-high-watermark="1MiB"'))
+        eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", range(messages))
+        follow(paris, berlin)
+        return berlin, paris, channel
 
     def turns_away(self, site):
         with self.assertRaisesRegex(BROKEN_OFF, "this site is a standby"):
@@ -226,16 +240,26 @@ class Standby(unittest.TestCase):
         has(paris, due=2, audit=0, short=0, later=0)
 
     def test_the_lag_is_told_by_number(self):
-        berlin = self.enterContext(Cluster(None, 1, "berlin"))
-        paris = self.enterContext(Cluster(None, 1, "paris", 'alarms.memory-high-watermark="1MiB"'))
-        eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
-        channel = channel_at(berlin)
-        channel.queue_declare("orders", durable=True)
-        send(channel, "orders", range(42))
-        follow(paris, berlin)
+        _, paris, _ = self.behind_by(42)
         eventually("compared", lambda: view(paris)["lag"]["messages"])
         self.assertIn("42 messages and 0 acknowledgements behind", standby(paris, "status"))
         self.assertIn("warren_standby_lag_messages 42\n", paris.nodes[0].text("/metrics"))
+
+    def test_sites_follow_each_other_over_tls(self):
+        authority = Authority(pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())))
+        certificate, key = authority.sign("node", "/CN=node")
+        settings = (f"http.certificate={certificate}", f"http.key={key}")
+        berlin, paris = (self.enterContext(Cluster(None, 1, name, *settings)) for name in ("berlin", "paris"))
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", [0])
+        address = berlin.nodes[0].http.replace("http:", "https:")
+        self.assertIn("certificate", command(paris, "standby", "follow", address).stderr)
+        standby(paris, "follow", address, "--their-authorities", authority.certificate)
+        standby(paris, "take-over")
+        send(channel_at(paris), "orders", [1])
+        standby(paris, "give-back")
+        self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1])
 
     def test_no_mistake_empties_a_site(self):
         berlin, paris = self.sites(1)
@@ -281,13 +305,7 @@ class Standby(unittest.TestCase):
         self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
 
     def test_the_active_site_serves_again_if_the_rest_does_not_come(self):
-        berlin = self.enterContext(Cluster(None, 1, "berlin"))
-        paris = self.enterContext(Cluster(None, 1, "paris", 'alarms.memory-high-watermark="1MiB"'))
-        eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
-        channel = channel_at(berlin)
-        channel.queue_declare("orders", durable=True)
-        send(channel, "orders", range(3))
-        follow(paris, berlin)
+        berlin, paris, channel = self.behind_by(3)
         self.assertEqual(command(paris, "standby", "take-over").returncode, 1)
         with self.assertRaises(BROKEN_OFF):
             channel.basic_qos()
