@@ -5,7 +5,10 @@ and to come back.
 """
 
 import argparse
+import itertools
 import json
+import os
+import pathlib
 import resource
 import time
 
@@ -21,6 +24,18 @@ def kib_each(nodes: list[Node], before: list[int], count: int) -> str:
     """By how much each node has grown for each of so many things, once it has come to rest."""
     time.sleep(REST)
     return ", ".join(f"{(node.rss() - was) / count / 1024:.1f}" for node, was in zip(nodes, before, strict=True))
+
+
+def processors(nodes: list[Node]) -> str:
+    """How many processors each node uses, over ten seconds."""
+
+    def seconds(node: Node) -> float:
+        stat = pathlib.Path(f"/proc/{int((node.folder / 'pid').read_text())}/stat").read_text()
+        return sum(map(int, stat.rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
+
+    before = [seconds(node) for node in nodes]
+    time.sleep(10)
+    return ", ".join(f"{(seconds(node) - was) / 10:.2f}" for node, was in zip(nodes, before, strict=True))
 
 
 def connections(count: int) -> None:
@@ -52,6 +67,7 @@ def queues(count: int) -> None:
             file.write_text(json.dumps({"queues": [row | {"vhost": "/"} for row in rows]}))
             node.warren("definitions", "import", str(file))
         print(f"an idle mirrored queue, on each node: {kib_each(cluster.nodes, before, count)} KiB")
+        print(f"all of them, in processors: {processors(cluster.nodes)}")
         sample = names[::2][::-100]
         begun = time.monotonic()
         killed.kill()
@@ -62,6 +78,12 @@ def queues(count: int) -> None:
         for name in sample:
             eventually("in sync", lambda: len(other.get(f"/api/queues/%2F/{name}")["in_sync"]) == 3, 600)
         print(f"it is started again: these are in sync after {time.monotonic() - begun:.1f} s")
+        Work(other, names).run(Work.publish)
+        # pika's time for each consumer grows with the number that its connection has.
+        channels = [pika.BlockingConnection(killed.parameters(heartbeat=0)).channel() for _ in range(100)]
+        for channel, name in zip(itertools.cycle(channels), names):
+            channel.basic_consume(name, lambda *_: None, auto_ack=True)
+        print(f"one that was used, and has a consumer: {kib_each(cluster.nodes, before, count)} KiB")
         for node in cluster.nodes:
             node.kill()
 

@@ -240,6 +240,7 @@ impl World {
             transfer_messages: rng.pick(&[2, 10, 1_000]).unwrap_or(2),
             transfer_bytes: rng.pick(&[100, 1 << 20]).unwrap_or(100),
             drain_timeout: rng.pick(&[5 * MS, 50 * MS, 5_000 * MS]).unwrap_or(MS),
+            sleep_after: 0,
             ..Settings::default()
         };
         settings.replica.window_bytes = rng.pick(&[512, 8_192, 1 << 20]).unwrap_or(512);

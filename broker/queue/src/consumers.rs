@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 
 use crate::line::Line;
 use crate::rules::Rules;
 
 /// A consumer's options.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     /// How many unacknowledged messages it may hold; 0 means any number.
     pub prefetch: u32,
@@ -28,7 +29,7 @@ pub struct Options {
 
 /// The delivery window: how much may be on its way to one consumer and not yet written to its
 /// socket. It bounds memory where prefetch does not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     /// The number of messages.
     pub messages: usize,
@@ -48,7 +49,7 @@ impl Default for Window {
 pub struct ExclusiveUse;
 
 /// Something that holds messages: a consumer, a cancelled consumer, or a get.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Holder<K> {
     key: K,
     /// The messages that count towards prefetch: all that it holds, except those whose settle is on
@@ -59,7 +60,7 @@ struct Holder<K> {
     consumer: Option<Consumer>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Consumer {
     options: Options,
     /// Sizes of the deliveries not yet written to the socket, oldest first.
@@ -74,14 +75,15 @@ struct Consumer {
 }
 
 /// A site's links.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Links {
     attached: u32,
     /// The links that have room.
     line: Line,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub(crate) struct Consumers<K> {
     window: Window,
     slots: Vec<Option<Holder<K>>>,

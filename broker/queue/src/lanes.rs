@@ -4,10 +4,11 @@
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 
 use warren_ranges::RangeSet;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lanes {
     /// One lane for each priority; at least one.
     lanes: Vec<RangeSet>,
@@ -16,7 +17,7 @@ pub(crate) struct Lanes {
 }
 
 /// The sizes of bodies, if a limit counts them.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Bodies {
     /// The body size of every message in the queue, ready or not.
     sizes: FxHashMap<u64, u32>,

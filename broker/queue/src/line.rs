@@ -3,11 +3,13 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 /// A slot with its ticket. Tickets grow, and each is used only once.
 type Place = (u32, u64);
 
 /// Slots in the order in which they entered.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Line {
     /// Some of these have left the line, but never the first.
     places: VecDeque<Place>,

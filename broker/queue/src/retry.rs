@@ -1,7 +1,9 @@
 //! How long a message rests after a client has returned it (`x-delayed-retry-…`).
 
+use serde::{Deserialize, Serialize};
+
 /// The pause before a returned message is delivered again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
     /// `x-delayed-retry-min`: the first pause, in milliseconds.
     pub min: u64,

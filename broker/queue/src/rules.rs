@@ -2,11 +2,12 @@
 //! catalog changes.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::retry::Retry;
 
 /// The rules of one queue. The default is a plain queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
     /// Whether it is an ordinary queue, a waiting room or a stream.
     pub kind: Kind,
@@ -56,7 +57,7 @@ pub struct Rules {
 
 /// De-duplication of messages that are published to one exchange and come through a de-duplicating
 /// one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Once {
     /// The exchange to which they are published.
     pub exchange: Bytes,
@@ -67,7 +68,7 @@ pub struct Once {
 }
 
 /// For how long a value is remembered, and how many values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deduplicate {
     /// `x-cache-ttl`, in milliseconds.
     pub window: u64,
@@ -76,7 +77,7 @@ pub struct Deduplicate {
 }
 
 /// The kinds of queues.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// Each message goes to one consumer, and leaves the queue when that settles it.
     #[default]
@@ -93,7 +94,7 @@ pub enum Kind {
 }
 
 /// `x-overflow`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
     /// The oldest messages are dropped, or dead-lettered as `maxlen`.
     #[default]
@@ -105,7 +106,7 @@ pub enum Overflow {
 }
 
 /// `x-dead-letter-exchange` and `x-dead-letter-routing-key`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
     /// The exchange, "" = the default one.
     pub exchange: Bytes,
@@ -114,7 +115,7 @@ pub struct DeadLetter {
 }
 
 /// Why a message moves on from its queue to an exchange, or why its publisher hears of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reason {
     /// Rejected or nacked without requeue.
     Rejected,

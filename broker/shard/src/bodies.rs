@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::Message;
@@ -19,7 +20,7 @@ pub(crate) struct Budget {
     pub(crate) used: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bodies {
     /// By ascending offset.
     cached: VecDeque<(u64, Message)>,

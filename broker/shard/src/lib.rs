@@ -23,6 +23,7 @@ mod outbox;
 mod seek;
 mod settings;
 mod shard;
+mod sleeper;
 pub mod standby;
 mod status;
 pub mod step;

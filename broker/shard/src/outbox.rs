@@ -1,12 +1,13 @@
 //! Collects a leader's messages to each entry node, so that a turn sends at most a few of each kind
 //! and not one for every AMQP message.
 
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
 use warren_replication::message::Message;
 use warren_replication::types::{Offset, Process, Session};
 
 /// One outbox for each process with messages to send, ascending. Between turns it takes no memory.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outboxes(Vec<(Process, Outbox)>);
 
 impl Outboxes {
@@ -37,7 +38,7 @@ impl Outboxes {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outbox {
     confirmed: Vec<(Session, Vec<(u64, u64)>)>,
     refused: Vec<(Session, Vec<(u64, u64)>)>,

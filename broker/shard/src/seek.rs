@@ -1,5 +1,6 @@
 //! Finds one message in a queue's log by reading on until its entry is reached.
 
+use serde::{Deserialize, Serialize};
 use warren_replication::types::Index;
 
 /// The next read of the log.
@@ -11,7 +12,7 @@ pub(crate) enum Wanted {
     Index(Index, u64),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Seek {
     /// The number of the read under way, and the offset that it looks for.
     reading: Option<(u64, u64)>,

@@ -47,6 +47,8 @@ pub struct Settings {
     pub ended_sessions: usize,
     /// Bytes of publishes in one message when they are sent again.
     pub resend_bytes: usize,
+    /// A queue falls asleep when nothing has happened to it for this long, at the latest for twice as long.
+    pub sleep_after: u64,
 }
 
 impl Default for Settings {
@@ -71,6 +73,7 @@ impl Default for Settings {
             early_bytes: 1 << 20,
             ended_sessions: 256,
             resend_bytes: 1 << 20,
+            sleep_after: 1_000_000,
         }
     }
 }

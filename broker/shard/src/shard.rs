@@ -1,6 +1,8 @@
 //! A shard passes each input to its queue, puts all writes of a turn under one ticket, and handles
 //! what concerns many queues: links, membership, the lease.
 
+mod ticks;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -15,7 +17,7 @@ use crate::alarms::Alarms;
 use crate::bodies::Budget;
 use crate::client::QueueClient;
 use crate::cluster_view::ClusterView;
-use crate::local_queue::{LocalQueue, Reads, Turn, needs_lease};
+use crate::local_queue::{Concern, LocalQueue, Reads, Turn, needs_lease};
 use crate::settings::Settings;
 use crate::standby::Contents;
 use crate::status;
@@ -27,10 +29,6 @@ type Ticket = (u64, Vec<(QueueId, u32, u64)>);
 /// When a link comes up, at most this many queues use it in one turn. All of them at once would say
 /// more than a link should buffer.
 const GREETED: usize = 1_000;
-
-/// At most this many queues get a tick in one turn, so that ticks never delay the other queues for
-/// long.
-const TICKED: usize = 2_000;
 
 /// Some of a node's queues.
 #[derive(Debug)]
@@ -63,6 +61,8 @@ pub struct Shard {
     touched: Vec<QueueId>,
     /// Queues that need ticks; the one whose last tick is oldest comes first.
     ticking: VecDeque<QueueId>,
+    /// Queues that are awake, and when each was last found in use; oldest first.
+    awake: VecDeque<(Moment, QueueId)>,
     /// Queues that need a turn at a known time.
     alarms: Alarms,
     /// Queues whose next log entry is still gathering, and when the first of them has to be
@@ -96,6 +96,7 @@ impl Shard {
             budget: Budget::default(),
             touched: Vec::new(),
             ticking: VecDeque::new(),
+            awake: VecDeque::new(),
             alarms: Alarms::default(),
             gathering: Vec::new(),
             due: None,
@@ -148,7 +149,7 @@ impl Shard {
     /// The node's copy of a queue, for inspection.
     #[must_use]
     pub fn replica(&self, queue: QueueId) -> Option<&Replica> {
-        self.queues.get(&queue)?.copy().map(|copy| &copy.replica)
+        self.queues.get(&queue)?.copy().map(|copy| &*copy.replica)
     }
 
     /// Checks each queue's copy against itself, and its state as a queue if it is led here.
@@ -206,6 +207,9 @@ impl Shard {
                 actions: &mut self.actions,
             };
             local.finish(&mut turn);
+            if local.used.replace(now).is_none() {
+                self.awake.push_back((now, *queue));
+            }
             if !local.ticking && local.wants_ticks() {
                 local.ticking = true;
                 ticking.push_back(*queue);
@@ -461,7 +465,7 @@ impl Shard {
     fn link_down(&mut self, now: Moment, node: NodeId, effects: &mut Effects) {
         self.greeting.remove(&node);
         if self.links.remove(&node).is_some() {
-            self.each(now, effects, |local, turn| local.link_down(node, turn));
+            self.each(now, effects, |local| !local.sleeps_through(node), |local, turn| local.link_down(node, turn));
         }
     }
 
@@ -475,32 +479,12 @@ impl Shard {
         }
         self.left.retain(|process, _| !live.contains(process));
         self.live = live;
-        self.each_led(now, effects, |local, turn| {
+        let concerned = |local: &mut LocalQueue| local.is_leading() && local.concern == Concern::Now;
+        self.each(now, effects, concerned, |local, turn| {
             if shrinks {
                 local.look_for_gone(None, &turn.cluster);
             }
         });
-    }
-
-    fn tick(&mut self, now: Moment, effects: &mut Effects) {
-        for _ in 0..self.ticking.len().min(TICKED) {
-            let Some(queue) = self.ticking.pop_front() else { break };
-            let Some(local) = self.queues.get_mut(&queue) else { continue };
-            local.ticking = local.wants_ticks();
-            if local.ticking {
-                self.ticking.push_back(queue);
-            } else {
-                local.rest();
-            }
-            // A queue that has just become quiet gets one more tick.
-            self.with(now, queue, effects, LocalQueue::tick);
-        }
-        for queue in self.alarms.due(now, TICKED) {
-            if let Some(local) = self.queues.get_mut(&queue) {
-                local.alarm = None;
-                self.with(now, queue, effects, LocalQueue::tick);
-            }
-        }
     }
 
     /// Lets one queue act within this turn.
@@ -519,6 +503,7 @@ impl Shard {
             {
                 client.begin();
             }
+            local.wake(turn);
             act(local, turn);
             // The next queue must not find any of it.
             local.absorb(turn);
@@ -552,20 +537,25 @@ impl Shard {
         act((&mut self.queues, &mut self.touched), &mut turn);
     }
 
-    /// Lets every queue act.
-    fn each(&mut self, now: Moment, effects: &mut Effects, mut act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
-        for queue in self.queues() {
+    /// Lets every chosen queue act, in the order of their ids.
+    fn each(
+        &mut self,
+        now: Moment,
+        effects: &mut Effects,
+        choose: impl Fn(&mut LocalQueue) -> bool,
+        mut act: impl FnMut(&mut LocalQueue, &mut Turn<'_>),
+    ) {
+        let mut chosen: Vec<QueueId> =
+            self.queues.iter_mut().filter_map(|(queue, local)| choose(local).then_some(*queue)).collect();
+        chosen.sort_unstable();
+        for queue in chosen {
             self.with(now, queue, effects, &mut act);
         }
     }
 
     /// Lets every queue act that is led here.
-    fn each_led(&mut self, now: Moment, effects: &mut Effects, mut act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
-        for queue in self.queues() {
-            if self.queues.get(&queue).is_some_and(LocalQueue::is_leading) {
-                self.with(now, queue, effects, &mut act);
-            }
-        }
+    fn each_led(&mut self, now: Moment, effects: &mut Effects, act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
+        self.each(now, effects, |local| local.is_leading(), act);
     }
 }
 
@@ -574,6 +564,7 @@ impl Shard {
 fn touch(local: &mut LocalQueue, queue: QueueId, touched: &mut Vec<QueueId>) -> bool {
     let new = !std::mem::replace(&mut local.touched, true);
     if new {
+        local.figures = None;
         touched.push(queue);
     }
     new

@@ -1,37 +1,82 @@
 //! The status of a queue for operators. Its state is a word and the reason for it.
 
-use warren_queue::Counts;
-use warren_replication::replica::MirrorState;
-use warren_replication::types::{Assignment, Offset, QueueId};
+use serde::{Deserialize, Serialize};
+use warren_queue::{Counts, Queue};
+use warren_replication::replica::{MirrorState, MirrorStatus};
+use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster_view::ClusterView;
 use crate::local_queue::{Copy, LocalQueue};
-use crate::step::{Lagging, QueueStatus, Totals};
+use crate::sleeper::Sleeper;
+use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
 use crate::stream::Stream;
 use crate::takeover::Waits;
 
+/// What a status says of a queue's replica and leader side, and does not change as time passes. A
+/// sleeping queue keeps it, since all queues are asked every few seconds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Figures {
+    counts: Counts,
+    totals: Totals,
+    sole_consumer: Option<Box<SoleConsumer>>,
+    head_timestamp: Option<u64>,
+    sites: Vec<SiteStatus>,
+    log: (u64, u64, u64),
+    checkpoint: u64,
+    damage: Option<Damage>,
+}
+
+impl Figures {
+    fn of(local: &LocalQueue) -> Self {
+        let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
+        let (counts, totals) = match (local.stream(), leader) {
+            (Some(stream), _) => (stream_counts(stream, local.copy()), stream.totals),
+            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.totals),
+            (None, None) => (None, Totals::default()),
+        };
+        let live = replica.map_or(0, |replica| replica.queue_state().live().len());
+        let sites = leader.zip(replica).map(|(leader, replica)| leader.site_statuses(replica.queue_state()));
+        Self {
+            counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
+            totals,
+            sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
+            head_timestamp: leader.and_then(|leader| leader.supply.head_timestamp(leader.queue()?)),
+            sites: sites.unwrap_or_default(),
+            log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
+            checkpoint: replica.map_or(0, |replica| replica.base().index.0),
+            damage: replica.and_then(|replica| replica.damage()),
+        }
+    }
+}
+
+/// The figures of a queue, what its deliveries wait for, and the mirrors that trail or are not in sync.
+fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<Waits>, Vec<MirrorStatus>) {
+    // Only the lease can end without a turn for the queue.
+    if let Some(figures) = local.figures.as_deref().filter(|_| cluster.leased()) {
+        return (figures.clone(), None, Vec::new());
+    }
+    let figures = Figures::of(local);
+    let waits = match local.stream() {
+        Some(stream) => stream.counts().is_none().then_some(Waits::Log),
+        None => local.leader().and_then(|leader| leader.waits(cluster)),
+    };
+    let led = local.copy().filter(|_| local.is_leading());
+    let mut mirrors = led.map(|copy| copy.replica.mirrors(cluster.now)).unwrap_or_default();
+    mirrors.retain(|mirror| !mirror.in_sync || mirror.lag.is_some());
+    if local.used.is_none() && !local.touched && waits.is_none() && mirrors.is_empty() {
+        local.figures.insert(Sleeper::new(figures.clone())).sleep();
+    }
+    (figures, waits, mirrors)
+}
+
 /// The status of a queue; `None` if the applied catalog has not shown it yet.
 pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
-    let assignment = local.assignment()?.clone();
+    let (figures, waits, mirrors) = look(local, cluster);
+    local.sleep_on();
+    let Figures { counts, totals, sole_consumer, head_timestamp, sites, log, checkpoint, damage } = figures;
+    let Counts { ready, unacked, bytes, consumers, wanting } = counts;
+    let assignment = local.assignment()?;
     let leading = local.is_leading();
-    let (waits, counts, totals) = match local.stream() {
-        Some(stream) => {
-            let counts = stream_counts(stream, local.copy());
-            (counts.is_none().then_some(Waits::Log), counts, stream.totals)
-        }
-        None => {
-            let waits = local.leader_mut().and_then(|leader| leader.waits(cluster));
-            let (counts, totals) = local
-                .leader()
-                .map_or((None, Totals::default()), |leader| (leader.queue().map(|q| q.counts()), leader.totals));
-            (waits, counts, totals)
-        }
-    };
-    let copy = local.copy();
-    let live = copy.map_or(0, |copy| copy.replica.queue_state().live().len());
-    let sites = local.leader().zip(copy).map(|(leader, copy)| leader.site_statuses(copy.replica.queue_state()));
-    let log =
-        copy.map_or((0, 0, 0), |copy| (copy.replica.last().index.0, copy.replica.durable().0, copy.replica.commit().0));
     let in_sync = assignment.isr.len();
     let wanted = assignment.min_in_sync as usize;
     let state = if assignment.leader.is_none() {
@@ -47,7 +92,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         )
     } else {
         match waits {
-            None => ("running", alone(&assignment).unwrap_or_default()),
+            None => ("running", alone(assignment).unwrap_or_default()),
             Some(Waits::Log) => (
                 "taking-over",
                 "its new leader is making sure that the mirrors have what it has; deliveries begin in a moment"
@@ -70,9 +115,9 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
     };
     let mut lags = Vec::new();
     let mut lagging = Vec::new();
-    for mirror in copy.filter(|_| leading).map(|copy| copy.replica.mirrors(cluster.now)).unwrap_or_default() {
-        lags.extend(mirror.lag.map(|lag| (mirror.node, lag)));
-        if mirror.in_sync || mirror.lag.is_some() {
+    for mirror in mirrors {
+        if let Some(lag) = mirror.lag {
+            lags.push((mirror.node, lag));
             continue;
         }
         let durable = mirror.durable.map_or(0, |index| index.0);
@@ -95,17 +140,17 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         queue,
         leading,
         state,
-        ready: counts.map_or(live, |counts| counts.ready),
-        unacked: counts.map_or(0, |counts| counts.unacked),
-        bytes: counts.map_or(0, |counts| counts.bytes),
-        consumers: counts.map_or(0, |counts| counts.consumers),
-        wanting: counts.is_some_and(|counts| counts.wanting),
-        sole_consumer: local.leader().and_then(|leader| leader.sole_consumer()),
-        head_timestamp: local.leader().and_then(|leader| leader.supply.head_timestamp(leader.queue()?)),
-        sites: sites.unwrap_or_default(),
+        ready,
+        unacked,
+        bytes,
+        consumers,
+        wanting,
+        sole_consumer,
+        head_timestamp,
+        sites,
         log,
-        checkpoint: copy.map_or(0, |copy| copy.replica.base().index.0),
-        damage: copy.and_then(|copy| copy.replica.damage()),
+        checkpoint,
+        damage,
         lagging,
         lags,
         totals,

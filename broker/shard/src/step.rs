@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage};
 use warren_replication::message::{Message, SettleReason};
@@ -328,7 +329,7 @@ pub enum CatalogRequest {
 /// over, or that leaves it otherwise and whose publisher wants to hear of that (`x-notify`). It
 /// stays in the queue, unavailable to consumers, until [`Input::Transferred`]. If it is only
 /// reported as [`Reason::Waiting`], nothing else happens to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// Its offset in the queue.
     pub offset: Offset,
@@ -415,7 +416,7 @@ pub struct QueueStatus {
 }
 
 /// The only consumer of a queue that gets messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SoleConsumer {
     /// Which one it is.
     pub key: ConsumerKey,
@@ -426,7 +427,7 @@ pub struct SoleConsumer {
 }
 
 /// Messages of a queue, counted by its leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// Accepted from publishers.
     pub published: u64,
@@ -463,7 +464,7 @@ impl Lagging {
 }
 
 /// Another site that shares a queue (§4.9).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteStatus {
     /// Its name.
     pub site: String,
@@ -474,7 +475,7 @@ pub struct SiteStatus {
 }
 
 /// Something that happened to messages of a queue whose policy traces them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
     /// The messages' offsets; empty if they have none yet.
     pub offsets: Range<u64>,
@@ -485,7 +486,7 @@ pub struct Trace {
 }
 
 /// See [`Trace`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TraceEvent {
     /// Received from this publisher.
     Received(Session),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
 
 use crate::settings::Settings;
@@ -24,7 +25,7 @@ pub(crate) enum Waits {
 }
 
 /// The state of one takeover.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Takeover {
     predecessor: Option<Process>,
     /// Leases from before this takeover have ended by this moment.
@@ -88,11 +89,8 @@ impl Takeover {
     }
 
     /// Whether the predecessor has certainly stopped delivering.
-    pub(crate) fn predecessor_over(&mut self, now: Moment) -> bool {
-        if self.predecessor.is_some() && now >= self.wait_until {
-            self.predecessor = None;
-        }
-        self.predecessor.is_none()
+    pub(crate) fn predecessor_over(&self, now: Moment) -> bool {
+        self.predecessor.is_none() || now >= self.wait_until
     }
 
     /// Whether all nodes whose clients may hold messages have claimed, or had enough time for it. A

@@ -93,6 +93,19 @@ fn node(consumers: &[u64]) -> Shard {
     shard
 }
 
+#[test]
+fn a_queue_that_slept_through_a_broken_link_claims_over_the_next() {
+    let mut shard = Shard::new(ME, Settings { sleep_after: 0, ..Settings::default() });
+    turn(&mut shard, [Input::Lease(Moment(u64::MAX)), elected(1), Input::LinkUp(LEADER), consume(1, false, false)]);
+    turn(&mut shard, [from_leader(ToEntry::Consuming { consumer: key(1), outcome: ConsumeOutcome::Attached })]);
+    for input in [Input::Tick, Input::Tick, Input::LinkDown(LEADER.node)] {
+        turn(&mut shard, [input]);
+    }
+    assert_eq!(shard.asleep(), 1);
+    let said = turn(&mut shard, [Input::LinkUp(LEADER)]);
+    assert!(matches!(said.as_slice(), [ToLeader::Claim { consumers, .. }] if consumers.len() == 1), "{said:?}");
+}
+
 /// The node was cut off, and its first client's message was delivered to another of its clients
 /// meanwhile.
 #[test]

@@ -1,10 +1,11 @@
 //! Consumers, as their entry node describes them to a queue's leader.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_replication::types::{Offset, Process};
 
 /// Identifies a consumer by its entry node's process and its place there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConsumerKey {
     /// The entry node's process.
     pub process: Process,
@@ -17,7 +18,7 @@ pub struct ConsumerKey {
 }
 
 /// What a consumer asked for.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ConsumerSpec {
     /// The consumer.
     pub key: ConsumerKey,
@@ -40,7 +41,7 @@ pub struct ConsumerSpec {
 
 /// The position of a stream's consumer. The entry node keeps it up to date and tells it to every
 /// new leader (§6.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reading {
     /// The first message that it has not received yet.
     pub from: ReadFrom,
@@ -49,7 +50,7 @@ pub struct Reading {
 }
 
 /// `x-stream-offset`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReadFrom {
     /// The oldest message that is kept.
     First,
@@ -64,7 +65,7 @@ pub enum ReadFrom {
 }
 
 /// An unacknowledged message that an entry node reports in a claim (§6.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Held {
     /// The message.
     pub offset: Offset,

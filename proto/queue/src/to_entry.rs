@@ -1,5 +1,6 @@
 //! What a queue's leader sends to entry nodes.
 
+use serde::{Deserialize, Serialize};
 use warren_replication::message::Message;
 use warren_replication::reserved::Reservation;
 use warren_replication::types::{Epoch, Offset, Session, Version};
@@ -7,7 +8,7 @@ use warren_replication::types::{Epoch, Offset, Session, Version};
 use crate::consumer::ConsumerKey;
 
 /// The result of [`ToLeader::Close`](crate::ToLeader::Close).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Closing {
     /// It has consumers.
     InUse,
@@ -23,7 +24,7 @@ pub enum Closing {
 }
 
 /// How `basic.consume` ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ConsumeOutcome {
     /// The consumer is attached to the queue.
     Attached,
@@ -33,7 +34,7 @@ pub enum ConsumeOutcome {
 }
 
 /// A message for a consumer.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Delivery {
     /// The consumer that gets it.
     pub consumer: ConsumerKey,
@@ -50,7 +51,7 @@ pub struct Delivery {
 }
 
 /// From a queue's leader to an entry node, which ignores leaders of earlier epochs (§6.8).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToEntry {
     /// These publishes are committed (inclusive ranges of sequence numbers).
     Confirmed {

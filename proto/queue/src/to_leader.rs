@@ -1,5 +1,6 @@
 //! What entry nodes send to a queue's leader.
 
+use serde::{Deserialize, Serialize};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{NodeId, Offset, Session};
 
@@ -12,7 +13,7 @@ pub const ONLY_WAITS: u64 = 1 << 63;
 
 /// From an entry node to a queue's leader. Each message names the epoch that it is meant for. Later
 /// leaders ignore it, because the entry node repeats it for them (§6.8).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToLeader {
     /// Publishes of one session, in order (§4.8).
     Publish {

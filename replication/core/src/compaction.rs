@@ -12,6 +12,7 @@
 //! no more than a multiple of what was published.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::log::Log;
 use crate::mutation::{self, Mutation};
@@ -30,7 +31,7 @@ const PARTS: u64 = 8;
 
 /// What a replica remembers of its passes. This is in memory only, so after a restart the replica
 /// goes over the log once more.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Compaction {
     pass: Option<Pass>,
     done: Done,
@@ -40,7 +41,7 @@ pub(crate) struct Compaction {
 }
 
 /// A pass under way.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Pass {
     /// The ordinal of the checkpoint's write. The pass begins when this is on disk. The writes of
     /// earlier passes are then on disk too, so the pass reads their results.
@@ -59,7 +60,7 @@ struct Pass {
 }
 
 /// The part of the log that passes have gone over, up to `end`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Done {
     end: Index,
     until: Offset,

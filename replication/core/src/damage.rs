@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::checkpoint;
 use crate::compaction::Compaction;
@@ -26,7 +27,7 @@ use crate::step::{Action, Write};
 use crate::types::{Damage, Index, Moment, NodeId, Position, Version};
 
 /// Which parts of this copy are damaged, and which entries are being read for other replicas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Damaged {
     /// The damaged entries. Once an entry was put back, with the ordinal of that write.
     entries: BTreeMap<Index, Option<u64>>,

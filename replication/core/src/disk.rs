@@ -3,10 +3,12 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::{Index, Moment};
 
 /// A write that the store has not confirmed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Waiting {
     ordinal: u64,
     /// Where the log ends after this write.
@@ -15,7 +17,7 @@ struct Waiting {
 }
 
 /// The writes of a replica since its start, numbered from 1.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Disk {
     issued: u64,
     persisted: u64,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::keys::Key;
 use crate::message::{Message, SettleReason};
@@ -11,7 +12,7 @@ use crate::settings::Settings;
 use crate::types::{Index, Moment, Offset, Process, RemoteQueue, Session};
 
 /// Records and messages of the next entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct EntryBuilder {
     pub(crate) records: Vec<Record>,
     pub(crate) messages: Vec<Message>,
@@ -210,7 +211,7 @@ impl EntryBuilder {
 pub(crate) const PAUSE: u64 = 2_000;
 
 /// Measures how long entries take to be committed, one entry at a time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Pace {
     /// The entry that is being measured, and when it was sealed.
     watched: Option<(Index, Moment)>,

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::mutation::{self, Mutation};
 use crate::settings::Settings;
 use crate::step::Action;
 use crate::types::{Assignment, Index, Member, Moment, Process};
 
 /// A change of the sets that the leader has proposed to the catalog and that has not ended yet.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Proposed {
     from: Arc<Assignment>,
     wanted: Members,
@@ -17,7 +19,7 @@ struct Proposed {
 }
 
 /// The sets of replicas that a leader maintains.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Members {
     /// The in-sync set.
     pub(crate) isr: BTreeSet<Member>,
@@ -33,7 +35,7 @@ impl Proposed {
 }
 
 /// The leader's view of the in-sync set, and its proposal to change it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct InSync {
     proposal: Option<Proposed>,
     /// A mirror that is nearly caught up, and until when commits wait for it before it is proposed.
@@ -166,7 +168,7 @@ impl InSync {
 }
 
 /// A coarse record of when entries were appended. It tells how long a mirror has been behind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Stamps {
     /// Some entries, each with the moment when it was appended.
     stamps: VecDeque<(Index, Moment)>,

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
 
@@ -12,7 +13,7 @@ use crate::codec::{Malformed, Reader, Writer};
 pub type Key = u128;
 
 /// Keys, and until when each of them holds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keys {
     until: BTreeMap<Key, u64>,
     ends: BTreeSet<(u64, Key)>,

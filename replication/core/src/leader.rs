@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::entry_builder::{EntryBuilder, Pace};
 use crate::isr::{InSync, Members, Stamps};
@@ -23,7 +24,7 @@ use crate::trail::Trail;
 use crate::types::{Assignment, Epoch, Index, Lag, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 /// The leader of one epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Leader {
     /// The last index of the log at takeover or, after an unclean election, the index of this
     /// leader's first entry. A mirror must have the log up to here to be in sync (§4.4).

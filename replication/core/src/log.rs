@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::marks::{Mark, Marks};
 use crate::ranges::RangeSet;
@@ -12,7 +13,7 @@ use crate::record::{self, Entry};
 use crate::types::{Epoch, Index, Offset, Position};
 
 /// An entry that is not applied yet.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Pending {
     pub(crate) entry: Entry,
     pub(crate) body: Body,
@@ -21,7 +22,7 @@ pub(crate) struct Pending {
 }
 
 /// What is kept in memory of an unapplied entry besides its records.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// The whole entry, as encoded.
     Whole(Bytes),
@@ -56,7 +57,7 @@ const GAP: u64 = 1 << 32;
 
 /// When a copy that started from a leader's checkpoint becomes complete (§5.3). Its session table
 /// is from a later point of that leader's log. All 0 if the copy was built from its own log alone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Whole {
     /// The copy is complete once it has this entry.
     pub(crate) at: Position,
@@ -86,7 +87,7 @@ impl Section {
 }
 
 /// A log from its base (exclusive) to its last entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Log {
     base: Position,
     base_offset: Offset,

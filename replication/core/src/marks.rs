@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::types::{Index, Offset};
@@ -12,7 +13,7 @@ use crate::types::{Index, Offset};
 pub(crate) const MARKS: usize = 2048;
 
 /// What the map records of an entry that has messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// The offset of the entry's first message.
     pub(crate) offset: Offset,
@@ -24,7 +25,7 @@ pub(crate) struct Mark {
 }
 
 /// A sparse map from offsets, bytes and times to entries, ascending in each of them.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Marks {
     pub(crate) marks: VecDeque<Mark>,
     /// The minimum distance between two marks, in entries.

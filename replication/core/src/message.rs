@@ -2,6 +2,7 @@
 //! them for the network.
 
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::types::{Epoch, Index, Position, Version};
 
@@ -27,7 +28,7 @@ pub fn is_marked(properties: &Bytes) -> bool {
 
 /// A published message. Its fields are slices of the buffer that it was read into, or of its log
 /// entry. It is copied only once, into the log entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message {
     /// Exchange name, at most 255 bytes of UTF-8.
     pub exchange: Bytes,
@@ -157,7 +158,7 @@ pub struct Anew {
 }
 
 /// Why messages leave the queue for good (§3, `Settle`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettleReason {
     /// A consumer acknowledged them, or rejected them and they are not dead-lettered.
     Acked,

@@ -3,6 +3,7 @@
 //! disk.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::Checkpoint;
 use crate::message::{Anew, MirrorMessage};
@@ -13,7 +14,7 @@ use crate::step::Action;
 use crate::types::{Epoch, Index, Moment, NodeId, Position};
 
 /// What a mirror has agreed on with the leader of the current epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Mirror {
     /// The leader, once it has sent its first message.
     leader: Option<NodeId>,

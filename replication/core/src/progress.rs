@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::checkpoint;
 use crate::message::{Anew, MirrorMessage};
@@ -11,7 +12,7 @@ use crate::step::Action;
 use crate::types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 /// The stage of contact with a mirror.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Phase {
     /// The leader sends entries without waiting for answers.
     Streaming,
@@ -29,7 +30,7 @@ pub(crate) enum Phase {
 }
 
 /// The state of one mirror in this epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
     /// The catalog version with which the leader took the mirror in. Reports with an older version

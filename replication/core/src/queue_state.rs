@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::keys::Keys;
@@ -16,7 +17,7 @@ use crate::step::Committed;
 use crate::types::{Offset, Position};
 
 /// A queue's state at one committed index.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QueueState {
     applied: Position,
     /// The latest time of an entry.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::leader::{Leader, Unfit};
 use crate::message::MirrorMessage;
@@ -57,7 +58,7 @@ pub struct MirrorStatus {
 
 /// A replica, which leads or mirrors as the applied catalog says. Its inputs and outputs are
 /// described in [`crate::step`], and so are the duties of its driver.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Replica {
     pub(crate) state: ReplicaState,
     role: Role,
@@ -69,7 +70,7 @@ pub struct Replica {
     stopped: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Role {
     Mirror(Mirror),
     Leader(Box<Leader>),
@@ -115,6 +116,9 @@ impl Replica {
             Event::LogRead { reader, first, entries } => self.on_read(now, reader, first, entries, out),
             Event::Damaged(index) => self.on_damage(now, index, out),
             Event::Tick => self.on_tick(now, out),
+            // The mirrors of a quiet leader need nothing of its log.
+            Event::Idle if self.has_settled_log() => self.state.take_checkpoint(now, Index(u64::MAX), out),
+            Event::Idle => {}
         }
         debug_assert_eq!(self.check_invariants(), Ok(()));
     }
@@ -453,6 +457,12 @@ impl Replica {
     pub fn rest(&mut self) {
         self.state.log.rest();
         self.state.disk.rest();
+    }
+
+    /// Whether [`Event::Idle`] would release the log.
+    #[must_use]
+    pub fn has_settled_log(&self) -> bool {
+        !self.stopped && self.is_quiet() && self.state.has_settled_log()
     }
 
     /// Whether something is proposed or appended, and not applied yet.

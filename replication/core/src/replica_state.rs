@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{self, Checkpoint};
 use crate::compaction::Compaction;
@@ -18,8 +19,12 @@ use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
 use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
+/// An idle queue takes its checkpoint after this fraction (1/32) of the usual bytes or entries. Each
+/// leaves a range tombstone in the store, so a slow queue must not take one for every message.
+const AHEAD: u64 = 32;
+
 /// One replica's copy of the queue.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct ReplicaState {
     pub(crate) me: Process,
     pub(crate) queue: QueueId,
@@ -199,10 +204,27 @@ impl ReplicaState {
             || self.log.grown_entries >= self.settings.checkpoint_entries
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
             || self.releases_damage();
-        let applied = self.queue_state.applied().index;
-        if !due || applied > self.disk.durable() || applied <= self.log.base().index {
-            return;
+        if due && self.may_checkpoint() {
+            self.take_checkpoint(now, hold, out);
         }
+    }
+
+    fn may_checkpoint(&self) -> bool {
+        let applied = self.queue_state.applied().index;
+        applied <= self.disk.durable() && applied > self.log.base().index
+    }
+
+    /// Whether the queue is empty, and its log long enough for a checkpoint ahead of time.
+    pub(crate) fn has_settled_log(&self) -> bool {
+        let entries = self.queue_state.applied().index.0.saturating_sub(self.log.base().index.0);
+        self.queue_state.live().is_empty()
+            && self.may_checkpoint()
+            && (entries >= self.settings.checkpoint_entries / AHEAD
+                || self.log.span() >= self.settings.checkpoint_bytes / AHEAD)
+    }
+
+    pub(crate) fn take_checkpoint(&mut self, now: Moment, hold: Index, out: &mut Vec<Action>) {
+        let applied = self.queue_state.applied().index;
         self.log.grown_bytes = 0;
         self.log.grown_entries = 0;
         let limit = applied.min(hold);

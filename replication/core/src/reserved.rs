@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
 
 /// The reservation of a message. Its number is unique in the queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reservation {
     /// The number.
     pub number: u64,
@@ -18,7 +19,7 @@ pub struct Reservation {
 }
 
 /// The reserved messages, and the site that each is reserved for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reserved {
     /// By offset: the site and the number.
     of: BTreeMap<u64, (Bytes, u64)>,

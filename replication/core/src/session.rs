@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::ranges::{self, RangeSet};
@@ -16,7 +17,7 @@ use crate::types::{QueueId, RemoteQueue, Session};
 const MOST_FRAGMENTS: usize = 1 << 16;
 
 /// What was published in one session.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Taken {
     floor: u64,
     taken: RangeSet,
@@ -72,7 +73,7 @@ impl Taken {
 }
 
 /// The sessions of a queue, and the queues of other sites from which links bring messages.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionTable {
     sessions: BTreeMap<Session, Taken>,
     origins: BTreeMap<RemoteQueue, Taken>,

@@ -1,7 +1,9 @@
 //! The limits and timeouts of a replica.
 
+use serde::{Deserialize, Serialize};
+
 /// Limits (bytes, entries) and timeouts (microseconds) of one replica.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
     /// The send window: how many bytes may be in flight to one mirror.
     pub window_bytes: usize,

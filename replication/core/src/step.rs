@@ -56,6 +56,9 @@ pub enum Event {
     Damaged(Index),
     /// Time has passed. Ticks come at least every 100 ms.
     Tick,
+    /// Nothing has happened for a while. The driver need not say so; it lets an empty queue release
+    /// its log (§3).
+    Idle,
 }
 
 /// Something that the leader is asked to put into its log. `Replica::seal` turns the proposals of a

@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
+
 use crate::types::{Index, Lag, Moment};
 
 /// The maximum number of entries recorded. Commits wait for mirrors that are further behind,
@@ -10,7 +12,7 @@ use crate::types::{Index, Lag, Moment};
 const STEPS: usize = 1 << 16;
 
 /// One entry, with the totals up to its end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Step {
     messages: u64,
     bytes: u64,
@@ -18,7 +20,7 @@ struct Step {
 }
 
 /// The recorded entries of this epoch, without gaps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Trail {
     /// The index of the first step.
     first: Index,

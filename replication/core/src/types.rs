@@ -72,7 +72,7 @@ number!(
 
 /// A moment on the node's own suspend-counting clock (`CLOCK_BOOTTIME`), in
 /// microseconds. Moments of different processes are never compared (§6.7).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Moment(pub u64);
 
 impl Moment {
@@ -338,7 +338,7 @@ pub struct Session {
 
 /// A queue of another site. It identifies the messages that a link brings from there, so that each
 /// is taken only once (§4.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RemoteQueue {
     /// Its cluster.
     pub cluster: u64,

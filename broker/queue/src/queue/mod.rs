@@ -16,6 +16,7 @@ mod resting;
 use std::hash::Hash;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 
 use crate::consumers::{Consumers, ExclusiveUse, Options, Window};
 use crate::lanes::Lanes;
@@ -51,7 +52,7 @@ pub enum Leave {
 }
 
 /// How much is in a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Ready messages.
     pub ready: u64,
@@ -78,7 +79,7 @@ pub struct Holder<K> {
     pub leaving: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Stage {
     Held,
     Returning,
@@ -86,7 +87,7 @@ enum Stage {
     Settling,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Hold {
     slot: u32,
     weight: u32,
@@ -114,7 +115,8 @@ pub struct Arrival {
 }
 
 /// A queue on its leader, for the time of one epoch.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub struct Queue<K> {
     ready: Lanes,
     /// Messages that nobody can get any more: their settle is on its way into the log, or follows

@@ -5,9 +5,10 @@ use std::hash::Hash;
 
 use super::Queue;
 use crate::timetable::Timetable;
+use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Notices {
     /// These messages.
     wanted: RangeSet,

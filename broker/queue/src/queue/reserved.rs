@@ -4,12 +4,13 @@
 use std::hash::Hash;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 
 use super::{Delivered, Hold, Queue, Stage};
 use warren_ranges::RangeSet;
 
 /// Where a reserved message is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Place {
     /// The record that reserves it is on its way into the log.
     Coming,
@@ -24,7 +25,7 @@ enum Place {
     Leaving,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Ticket {
     site: u32,
     place: Place,
@@ -35,7 +36,7 @@ struct Ticket {
 }
 
 /// The reserved messages of one site that no link has.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Site {
     waiting: RangeSet,
     /// Those of them that were reserved in this epoch and never given to a link.
@@ -45,7 +46,7 @@ struct Site {
     leaving: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reserved {
     tickets: FxHashMap<u64, Ticket>,
     sites: Vec<Site>,

@@ -4,11 +4,13 @@
 
 use std::hash::Hash;
 
+use serde::{Deserialize, Serialize};
+
 use super::Queue;
 use crate::lanes::Lanes;
 use crate::timetable::Timetable;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Resting {
     /// With the lanes to which they return.
     messages: Lanes,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::ConsumerKey;
 
 /// A channel's list of messages is not cleaned up while it is shorter than this.
@@ -12,11 +13,11 @@ const FEW: usize = 64;
 /// A channel, by its connection and number.
 pub(super) type ChannelKey = (u64, u16);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Channels(FxHashMap<ChannelKey, Channel>);
 
 /// One channel's consumers, gets and questions, by their numbers, and messages.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Channel {
     pub(super) consumers: BTreeSet<u64>,
     pub(super) gets: BTreeSet<u64>,

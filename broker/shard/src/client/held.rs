@@ -2,10 +2,11 @@
 //! cost of a turn does not depend on their number.
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::SettleReason;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum HeldState {
     Held,
     Settling(SettleReason),
@@ -15,14 +16,14 @@ pub(super) enum HeldState {
     },
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct HeldMessage {
     pub(super) key: ConsumerKey,
     pub(super) count: u32,
     pub(super) state: HeldState,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct HeldMessages {
     by_offset: FxHashMap<u64, HeldMessage>,
     /// The number of messages whose settle or return is not answered yet.

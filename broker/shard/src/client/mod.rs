@@ -12,6 +12,7 @@ mod slack;
 use std::collections::{BTreeMap, VecDeque};
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Held, ONLY_WAITS, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Moment, NodeId, Offset, QueueId, Session};
@@ -23,7 +24,7 @@ use held::{HeldMessages, HeldState};
 use publishers::Publishers;
 use slack::Slack;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Consumer {
     spec: ConsumerSpec,
     /// The client asked to be cancelled when the queue gets another leader.
@@ -44,7 +45,7 @@ struct Consumer {
     unsettled: VecDeque<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Question {
     connection: u64,
     channel: u16,
@@ -54,7 +55,7 @@ struct Question {
     bounced: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Asked {
     Purge,
     Count,
@@ -76,7 +77,7 @@ impl Asked {
 /// Answers to channels of this node: connection, channel, event.
 pub(crate) type Replies = Vec<(u64, u16, ToChannel)>;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct QueueClient {
     publishers: Publishers,
     consumers: FxHashMap<u64, Consumer>,

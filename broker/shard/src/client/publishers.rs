@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_queue_messages::ToLeader;
 use warren_replication::message::Message;
@@ -15,7 +16,7 @@ use crate::settings::Settings;
 use crate::step::ToChannel;
 
 /// A publish that the leader has not answered yet.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Publish {
     sequence: u64,
     since: Moment,
@@ -40,7 +41,7 @@ enum Answer {
 }
 
 /// One session's publishes to this queue.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Publisher {
     /// By ascending sequence number.
     pending: VecDeque<Publish>,
@@ -86,7 +87,7 @@ impl Publisher {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Publishers {
     sessions: FxHashMap<Session, Publisher>,
     /// The number of unanswered publishes of all sessions.

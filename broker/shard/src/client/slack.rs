@@ -2,6 +2,7 @@
 //! rates each would otherwise cost two messages between nodes. They wait only while every consumer has
 //! half of its prefetch and of its window left, so no delivery ever waits for them.
 
+use serde::{Deserialize, Serialize};
 use warren_queue::Window;
 use warren_queue_messages::ToLeader;
 use warren_replication::message::SettleReason;
@@ -10,7 +11,7 @@ use warren_replication::message::SettleReason;
 const WORTH: usize = 32;
 
 /// What is known of the deliveries since no message was held here.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Slack {
     /// The smallest prefetch of their consumers; 0 if one went to no consumer.
     prefetch: usize,

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::Closing;
 use warren_replication::types::{Moment, Version};
 
@@ -22,7 +23,7 @@ const LONGEST: u64 = 10_000_000;
 /// How often the deletion of an unused queue is requested, in microseconds.
 const UNUSED_RETRY: u64 = 1_000_000;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Closed {
     /// The version of the catalog entry on which the decision was based.
     at: Version,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::mutation::{self, Mutation};
@@ -12,14 +13,14 @@ use warren_replication::types::{Moment, Offset, Process, Session};
 use super::Log;
 use crate::cluster_view::ClusterView;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Absence {
     since: Moment,
     /// Whether it had consumers of this queue.
     consumed: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Departed {
     /// Missing processes, until they claim again or have been away for long enough.
     absent: BTreeMap<Process, Absence>,

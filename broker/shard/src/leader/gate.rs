@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use serde::{Deserialize, Serialize};
 use warren_queue::{Overflow, Reason, Rules};
 use warren_replication::message::Message;
 use warren_replication::step::Terms;
@@ -13,7 +14,7 @@ use super::{Leader, Log};
 use crate::{dedup_keys, standby};
 
 /// Publishes that are proposed and not committed yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Gate {
     /// The offset at which each batch of publishes is committed, and the bytes of its bodies.
     bodies: VecDeque<(u64, u64)>,

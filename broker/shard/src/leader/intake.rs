@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_queue::{Arrival, Kind, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
@@ -21,7 +22,7 @@ use super::schedule::Schedule;
 use crate::seek::{Seek, Wanted};
 use crate::{delay, notify};
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
     rules: Arc<Rules>,
     /// Committed messages that have not been examined yet.

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Options, Queue, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Delivery, ToEntry, ToLeader};
 use warren_replication::mutation::{self, Mutation};
@@ -67,7 +68,7 @@ use traces::{Traces, only};
 /// The wall clock may be set, so it is read again after this many milliseconds.
 const LOOK_AGAIN: u64 = 60_000;
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Leader {
     pub(crate) epoch: Epoch,
     /// The queue's entry in the applied catalog.
@@ -182,7 +183,7 @@ impl Leader {
     }
 
     /// Why consumers get nothing at the moment, if that is so.
-    pub(crate) fn waits(&mut self, cluster: &ClusterView<'_>) -> Option<Waits> {
+    pub(crate) fn waits(&self, cluster: &ClusterView<'_>) -> Option<Waits> {
         let queue = self.queue.as_ref();
         if queue.is_none() || self.intake.is_inheriting() {
             Some(Waits::Log)
@@ -200,7 +201,7 @@ impl Leader {
     }
 
     /// Whether no earlier leader can still deliver anything.
-    pub(crate) fn is_alone(&mut self, cluster: &ClusterView<'_>) -> bool {
+    pub(crate) fn is_alone(&self, cluster: &ClusterView<'_>) -> bool {
         self.takeover.predecessor_over(cluster.now)
     }
 
@@ -242,6 +243,14 @@ impl Leader {
             queue.shrink();
             self.takeover.forget_claims();
         }
+    }
+
+    /// Whether no other process has a consumer or holds a message.
+    pub(crate) fn serves_only(&self, me: Process) -> bool {
+        let elsewhere = |key: &ConsumerKey| key.process != me;
+        self.queue
+            .as_ref()
+            .is_some_and(|queue| !queue.consumers().iter().any(elsewhere) && queue.held_by(elsewhere).is_empty())
     }
 
     /// A link to a node broke. Its consumers get nothing until the node has claimed again, and it

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
 use warren_replication::message::Message;
@@ -23,7 +24,7 @@ use crate::settings::Settings;
 use crate::step::Transfer;
 
 /// What the mover has of a message.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Moving {
     reason: Reason,
     weight: usize,
@@ -31,7 +32,7 @@ struct Moving {
     then: Option<Reason>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Moves {
     /// Not handed to the mover yet.
     waiting: BTreeMap<Reason, RangeSet>,

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_queue::{Kind, Reason};
 use warren_queue_messages::ToLeader;
@@ -21,7 +22,7 @@ use crate::order::{self, Order, Taken};
 use crate::step::TraceEvent;
 
 /// A publish with the number of the one before it in this queue.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Publish {
     prev: u64,
     sequence: u64,
@@ -29,7 +30,7 @@ struct Publish {
 }
 
 /// The publishes of one session, from an order on.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Held {
     floor: u64,
     publishes: VecDeque<Publish>,
@@ -50,7 +51,7 @@ impl Held {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Orders {
     held: BTreeMap<Session, Held>,
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use warren_replication::message::Message;
 use warren_replication::step::{Origin, Proposal, Terms};
 use warren_replication::types::{Moment, RemoteQueue, Session};
@@ -12,7 +13,7 @@ use super::Log;
 use crate::origin;
 use crate::settings::Settings;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Origins {
     /// When each publisher's session was last heard of. A new leader counts from its own beginning.
     heard: BTreeMap<RemoteQueue, Moment>,

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumerKey, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::types::{Index, Process, Session};
@@ -18,7 +19,7 @@ use warren_replication::types::{Index, Process, Session};
 type Channel = (Process, u64, u16);
 
 /// A request that waits for an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Question {
     Get(ConsumerKey),
     /// The request's number, echoed in the answer.
@@ -35,14 +36,14 @@ pub(super) enum Question {
 }
 
 /// A question that waits until entry `until` is committed.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Behind {
     from: Process,
     question: Question,
     until: Index,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Purge {
     from: Process,
     request: u64,
@@ -51,7 +52,7 @@ struct Purge {
     rest: RangeSet,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Questions {
     committed: Index,
     /// For each process, the last uncommitted entry that holds returns of it.

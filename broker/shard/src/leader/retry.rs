@@ -6,6 +6,7 @@
 //! late already.
 
 use rustc_hash::FxHashSet;
+use serde::{Deserialize, Serialize};
 use warren_queue::{Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::types::Offset;
@@ -13,7 +14,7 @@ use warren_replication::types::Offset;
 use super::{Leader, Log};
 use crate::cluster_view::ClusterView;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Retries {
     /// Messages that clients have returned, until that is committed. Each is still held by its
     /// consumer.

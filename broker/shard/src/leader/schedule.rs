@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
@@ -23,14 +24,14 @@ const FEW: usize = 1_024;
 type Id = (u64, u64);
 
 /// The new time of a message.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Moved {
     /// The order in the log that moved it. It stays there for as long as the message.
     order: u64,
     due: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Schedule {
     /// Ids with offsets, also of some messages that have left.
     ids: BTreeSet<(Id, u64)>,

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
@@ -18,7 +19,7 @@ use super::Log;
 use crate::bodies::{Bodies, Budget};
 use crate::settings::Settings;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Supply {
     pub(crate) bodies: Bodies,
     /// The highest watermark proposed so far.

@@ -1,13 +1,14 @@
 //! The tags of consumers that may have a queue to themselves, for operators.
 
 use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
 use warren_queue::{Queue, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 
 use super::Leader;
 use crate::step::SoleConsumer;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Tags(FxHashMap<ConsumerKey, String>);
 
 impl Tags {

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_amqp::Properties;
 use warren_replication::message::Message;
 use warren_replication::record;
@@ -12,7 +13,7 @@ use warren_replication::types::{Assignment, Offset, Session};
 use crate::step::{Trace, TraceEvent};
 
 /// The notes of one turn.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Traces {
     is_on: bool,
     notes: Vec<Trace>,

@@ -9,6 +9,7 @@ use warren_replication::types::{Damage, Process};
 use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::leader::Leader;
+use crate::sleeper::Sleeper;
 use crate::step::{CatalogRequest, Transfers};
 use crate::stream::Stream;
 
@@ -59,7 +60,7 @@ impl LocalQueue {
                 self.leading = stream.map(|stream| Leading::Stream(Box::new(stream))).or_else(|| {
                     let (rules, next) = (Arc::clone(&self.rules), copy.replica.next_offset().0);
                     let leader = Leader::new(self.assignment.as_ref()?, rules, &turn.cluster, inherited, next);
-                    Some(Leading::Queue(Box::new(leader)))
+                    Some(Leading::Queue(Sleeper::new(leader)))
                 });
                 self.attach(turn);
             }

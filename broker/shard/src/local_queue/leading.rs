@@ -8,12 +8,13 @@ use warren_replication::types::{Boot, Clock, Epoch, Moment, NodeId, Process, Ses
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
 use crate::leader::{Leader, Log};
+use crate::sleeper::Sleeper;
 use crate::stream::Stream;
 
 /// What this process leads: a queue or a stream.
 #[derive(Debug)]
 pub(crate) enum Leading {
-    Queue(Box<Leader>),
+    Queue(Sleeper<Leader>),
     Stream(Box<Stream>),
 }
 
@@ -134,7 +135,7 @@ impl Leading {
     /// The epoch is over for this process. True if the mover has to be told.
     pub(crate) fn end(self, budget: &mut Budget) -> bool {
         match self {
-            Self::Queue(leader) => leader.end(budget),
+            Self::Queue(leader) => leader.into_inner().end(budget),
             Self::Stream(stream) => {
                 stream.end(budget);
                 false

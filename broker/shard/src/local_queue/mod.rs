@@ -1,8 +1,9 @@
 //! One queue on one node: the replica, if the node has a copy; the leader side, if it leads the
 //! queue; and the client side for clients that are connected here. `actions` carries out what the
-//! replica asks for, `reads` handles what is read back from the store.
+//! replica asks for, `reads` handles what is read back from the store, `idle` gives memory back.
 
 mod actions;
+mod idle;
 mod leading;
 mod reads;
 
@@ -22,16 +23,19 @@ use crate::client::QueueClient;
 use crate::cluster_view::ClusterView;
 use crate::handover::{Asks, Handover};
 use crate::leader::{Leader, Log};
+use crate::sleeper::Sleeper;
 use crate::standby::Update;
+use crate::status::Figures;
 use crate::step::{CatalogRequest, Effects, Local, QueueInfo, Transfers};
 use crate::stream::Stream;
+pub(crate) use idle::Concern;
 use leading::Leading;
 pub(crate) use reads::{Reader, Reads};
 
 /// The node's copy of the queue.
 #[derive(Debug)]
 pub(crate) struct Copy {
-    pub(crate) replica: Replica,
+    pub(crate) replica: Sleeper<Replica>,
     /// Counts the copies that this process has had of the queue, so that writes of a dropped copy
     /// do not count for the next.
     pub(crate) life: u32,
@@ -64,7 +68,7 @@ pub(crate) struct LocalQueue {
     leading: Option<Leading>,
     /// Set on the leader while another node is to take over (§6.5).
     handover: Option<Handover>,
-    client: Option<Box<QueueClient>>,
+    client: Option<Sleeper<QueueClient>>,
     /// The leader that has this node's claim, sent over the present link.
     attached: Option<(Epoch, Process)>,
     /// Deliveries from the leader that wait until this node has a lease (§6.7). The windows of the
@@ -81,6 +85,11 @@ pub(crate) struct LocalQueue {
     pub(crate) alarm: Option<Moment>,
     /// It is on the list of queues whose next log entry is gathering.
     pub(crate) gathering: bool,
+    /// Its last turn, while it is on the list of queues that are awake.
+    pub(crate) used: Option<Moment>,
+    /// For its status while it sleeps.
+    pub(crate) figures: Option<Sleeper<Figures>>,
+    pub(crate) concern: Concern,
 }
 
 impl LocalQueue {
@@ -104,12 +113,15 @@ impl LocalQueue {
             ticking: false,
             alarm: None,
             gathering: false,
+            used: None,
+            figures: None,
+            concern: Concern::Now,
         }
     }
 
     pub(crate) fn recovered(&mut self, replica: Replica) {
         self.lives += 1;
-        self.copy = Some(Box::new(Copy { replica, life: self.lives, written: 0, ticketed: 0 }));
+        self.copy = Some(Box::new(Copy { replica: Sleeper::new(replica), life: self.lives, written: 0, ticketed: 0 }));
     }
 
     pub(crate) fn copy(&self) -> Option<&Copy> {
@@ -276,7 +288,7 @@ impl LocalQueue {
         let (Some(handover), Some(copy), Some(assignment)) = (&mut self.handover, &self.copy, &self.assignment) else {
             return;
         };
-        let free = match &mut self.leading {
+        let free = match &self.leading {
             Some(Leading::Queue(leader)) => leader.is_alone(&turn.cluster),
             _ => true,
         };
@@ -351,7 +363,7 @@ impl LocalQueue {
     fn client_made(&mut self, turn: &Turn<'_>) -> &mut QueueClient {
         let attached = self.attached.is_some();
         self.client.get_or_insert_with(|| {
-            let mut client = Box::<QueueClient>::default();
+            let mut client = Sleeper::new(QueueClient::default());
             if attached {
                 // The leader already has the empty claim.
                 client.attached(turn.cluster.now, turn.cluster.settings);
@@ -460,16 +472,6 @@ impl LocalQueue {
         }
     }
 
-    /// The queue has fallen quiet, and gives back the memory that it needed for its work.
-    pub(crate) fn rest(&mut self) {
-        if let Some(copy) = &mut self.copy {
-            copy.replica.rest();
-        }
-        if let Some(leader) = self.leader_mut() {
-            leader.rest();
-        }
-    }
-
     /// Messages have arrived in other queues; they leave this one once that is in the log.
     pub(crate) fn transferred(&mut self, epoch: Epoch, offsets: Vec<Offset>, turn: &mut Turn<'_>) {
         if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
@@ -571,7 +573,7 @@ impl LocalQueue {
             self.drop_copy(turn);
         }
         if let Some(client) = self.client.take() {
-            client.deleted(self.queue, &mut turn.effects.replies);
+            client.into_inner().deleted(self.queue, &mut turn.effects.replies);
         }
     }
 }

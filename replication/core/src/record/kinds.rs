@@ -1,6 +1,7 @@
 //! The kinds of records, and their encoding.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::keys::Key;
@@ -10,7 +11,7 @@ use crate::types::{Offset, Process, RemoteQueue, Session};
 
 /// One record of an entry (§3). Idempotent: a settle or return of an offset
 /// that is not live does nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
     /// The entry's next messages were published in this session.
     Publish {

@@ -26,6 +26,7 @@ mod kinds;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader};
 use crate::message::Message;
@@ -66,7 +67,7 @@ impl From<Malformed> for RecordError {
 }
 
 /// An entry without its messages.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// Epoch and index.
     pub position: Position,

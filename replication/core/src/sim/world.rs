@@ -307,6 +307,7 @@ impl World {
             What::Tick(node) => {
                 self.later(15, 25, What::Tick(node));
                 self.step(node, Event::Tick)?;
+                self.step(node, Event::Idle)?;
                 self.seal(node)
             }
             What::Sync(process) => self.sync(process),

@@ -1,0 +1,81 @@
+//! How an idle queue gives its memory back.
+
+use warren_replication::types::{Moment, NodeId, Process};
+
+use super::leading::Leading;
+use super::{LocalQueue, Turn};
+use crate::sleeper::Sleeper;
+
+/// When a queue has to hear that a node is lost. Waking all of them would delay those that fail over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Concern {
+    Now,
+    /// When it wakes. It does not lead, or no other node lacks an entry or has a client of it. Holds the
+    /// node whose link has broken meanwhile.
+    Later(Option<NodeId>),
+}
+
+impl LocalQueue {
+    /// The queue has fallen quiet, and gives back the memory that it needed for its work.
+    pub(crate) fn rest(&mut self) {
+        if let Some(copy) = &mut self.copy {
+            copy.replica.rest();
+        }
+        if let Some(leader) = self.leader_mut() {
+            leader.rest();
+        }
+    }
+
+    /// The queue has stayed quiet. Each of its parts sleeps until it is used.
+    pub(crate) fn sleep(&mut self, me: Process, now: Moment) {
+        let unconcerned = match (&self.leading, &self.copy) {
+            (Some(Leading::Queue(leader)), Some(copy)) => {
+                leader.serves_only(me) && copy.replica.mirrors(now).iter().all(|mirror| mirror.in_sync)
+            }
+            (leading, _) => leading.is_none(),
+        };
+        self.concern = if unconcerned { Concern::Later(None) } else { Concern::Now };
+        self.used = None;
+        self.client.iter_mut().for_each(Sleeper::sleep);
+        if let Some(copy) = &mut self.copy {
+            copy.replica.sleep();
+        }
+        if let Some(Leading::Queue(leader)) = &mut self.leading {
+            leader.sleep();
+        }
+    }
+
+    /// Keeps the news of a broken link for later, if it can wait. That of a second one cannot.
+    pub(crate) fn sleeps_through(&mut self, node: NodeId) -> bool {
+        let waits = self.concern == Concern::Later(None);
+        if waits {
+            self.concern = Concern::Later(Some(node));
+        }
+        waits
+    }
+
+    /// Hears what it has slept through. This comes before any other input.
+    pub(crate) fn wake(&mut self, turn: &mut Turn<'_>) {
+        if let Concern::Later(Some(node)) = std::mem::replace(&mut self.concern, Concern::Now) {
+            self.link_down(node, turn);
+        }
+    }
+
+    /// The parts that were woken only to be read go back to sleep.
+    pub(crate) fn sleep_on(&mut self) {
+        self.figures.iter_mut().for_each(Sleeper::sleep_on);
+        if let Some(copy) = &mut self.copy {
+            copy.replica.sleep_on();
+        }
+        if let Some(Leading::Queue(leader)) = &mut self.leading {
+            leader.sleep_on();
+        }
+    }
+
+    /// Whether all parts sleep that can.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.client.iter().all(Sleeper::is_asleep)
+            && self.copy.iter().all(|copy| copy.replica.is_asleep())
+            && !matches!(&self.leading, Some(Leading::Queue(leader)) if !leader.is_asleep())
+    }
+}

@@ -1,0 +1,66 @@
+//! What a shard does as time passes. Busy queues get ticks, others have alarms, and idle ones fall
+//! asleep.
+
+use warren_replication::step::Event;
+use warren_replication::types::Moment;
+
+use super::Shard;
+use crate::local_queue::LocalQueue;
+use crate::step::Effects;
+
+/// At most this many queues get a tick in one turn, so that ticks never delay the other queues for
+/// long.
+const TICKED: usize = 2_000;
+
+/// At most this many queues are put to sleep in one turn, for the same reason.
+const LULLED: usize = 500;
+
+impl Shard {
+    pub(super) fn tick(&mut self, now: Moment, effects: &mut Effects) {
+        for _ in 0..self.ticking.len().min(TICKED) {
+            let Some(queue) = self.ticking.pop_front() else { break };
+            let Some(local) = self.queues.get_mut(&queue) else { continue };
+            local.ticking = local.wants_ticks();
+            if local.ticking {
+                self.ticking.push_back(queue);
+            } else {
+                local.rest();
+            }
+            // A queue that has just become quiet gets one more tick.
+            self.with(now, queue, effects, LocalQueue::tick);
+        }
+        for queue in self.alarms.due(now, TICKED) {
+            if let Some(local) = self.queues.get_mut(&queue) {
+                local.alarm = None;
+                self.with(now, queue, effects, LocalQueue::tick);
+            }
+        }
+        self.lull(now, effects);
+    }
+
+    fn lull(&mut self, now: Moment, effects: &mut Effects) {
+        let idle = |since: Moment| now.micros_since(since) >= self.settings.sleep_after;
+        let mut settled = Vec::new();
+        for _ in 0..self.awake.len().min(LULLED) {
+            let Some((_, queue)) = self.awake.pop_front_if(|(since, _)| idle(*since)) else { break };
+            let Some(local) = self.queues.get_mut(&queue) else { continue };
+            if !local.touched && !local.ticking && local.used.is_some_and(idle) {
+                if !local.copy().is_some_and(|copy| copy.replica.has_settled_log()) {
+                    local.sleep(self.me, now);
+                    continue;
+                }
+                settled.push(queue);
+            }
+            self.awake.push_back((now, queue));
+        }
+        for queue in settled {
+            self.with(now, queue, effects, |local, turn| local.step(Event::Idle, turn));
+        }
+    }
+
+    /// How many queues sleep, for inspection.
+    #[must_use]
+    pub fn asleep(&self) -> usize {
+        self.queues.values().filter(|local| local.is_asleep()).count()
+    }
+}

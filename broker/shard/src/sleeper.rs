@@ -1,0 +1,104 @@
+//! State that is packed while nobody uses it. The parts of an idle queue are mostly empty maps and
+//! small numbers: kilobytes as structs, a few hundred bytes when serialized.
+//!
+//! Every field is packed, so a part wakes as it fell asleep, and no rule has to know about sleep. The
+//! bytes never leave the process, so their format has no version.
+
+use std::cell::OnceCell;
+use std::ops::{Deref, DerefMut};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// What does not fit into this many bytes stays awake. That bounds the time to pack and to wake.
+const LARGEST: usize = 4 << 10;
+
+/// A boxed value that can be put to sleep, and wakes when it is used.
+#[derive(Debug)]
+pub(crate) struct Sleeper<T> {
+    awake: OnceCell<Box<T>>,
+    /// Kept until the value is changed, so that one which was only read falls asleep again for free.
+    packed: Option<Box<[u8]>>,
+}
+
+impl<T: Serialize + DeserializeOwned> Sleeper<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self { awake: Box::new(value).into(), packed: None }
+    }
+
+    /// Packs the value, unless it is too large.
+    pub(crate) fn sleep(&mut self) {
+        if self.packed.is_none() {
+            self.packed = postcard::to_slice(&**self, &mut [0; LARGEST]).ok().map(|packed| Box::from(&*packed));
+        }
+        self.sleep_on();
+    }
+
+    /// Goes back to sleep if it was woken only to be read.
+    pub(crate) fn sleep_on(&mut self) {
+        if self.packed.is_some() {
+            self.awake.take();
+        }
+    }
+
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.awake.get().is_none()
+    }
+
+    pub(crate) fn into_inner(mut self) -> T {
+        *self.awake.take().unwrap_or_else(|| self.unpack())
+    }
+
+    #[cold]
+    #[expect(clippy::expect_used, reason = "derived code reads what derived code has written")]
+    fn unpack(&self) -> Box<T> {
+        postcard::from_bytes(self.packed.as_deref().unwrap_or_default()).expect("what `sleep` has packed")
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Deref for Sleeper<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.awake.get_or_init(|| self.unpack())
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> DerefMut for Sleeper<T> {
+    #[expect(clippy::expect_used, reason = "`OnceCell::get_mut_or_init` is not stable")]
+    fn deref_mut(&mut self) -> &mut T {
+        self.awake.get_or_init(|| self.unpack());
+        self.packed = None;
+        self.awake.get_mut().expect("it was just woken")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn sleep_loses_no_change(steps in prop::collection::vec((0..4, 0..2 * LARGEST, any::<u8>()), 0..30)) {
+            let (mut sleeper, mut plain) = (Sleeper::new(Vec::new()), Vec::new());
+            for (step, length, byte) in steps {
+                match step {
+                    0 => {
+                        sleeper.sleep();
+                        // Two bytes hold the length.
+                        prop_assert_eq!(sleeper.is_asleep(), plain.len() + 2 <= LARGEST);
+                    }
+                    1 => sleeper.sleep_on(),
+                    2 => prop_assert_eq!(&*sleeper, &plain),
+                    _ => {
+                        sleeper.resize(length, byte);
+                        plain.resize(length, byte);
+                    }
+                }
+            }
+            prop_assert_eq!(sleeper.into_inner(), plain);
+        }
+    }
+}

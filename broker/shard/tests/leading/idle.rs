@@ -1,0 +1,80 @@
+//! What an idle queue gives back, and that clients see none of it.
+
+use warren_replication::message::SettleReason;
+use warren_shard::Settings;
+use warren_shard::step::{Input, Local, ToChannel};
+
+use crate::node::{ME, Node, PEER, found, key};
+
+fn idle(node: &mut Node) {
+    node.wait(5 * Settings::default().sleep_after);
+}
+
+#[test]
+fn a_sleeping_queue_knows_what_is_held_and_tells_its_status() {
+    let mut node = Node::new();
+    node.publish(&[b"a", b"b"]);
+    let a = node.get(1);
+    let status = node.status();
+    assert_eq!(node.shard.asleep(), 0);
+    idle(&mut node);
+    assert_eq!([node.status(), node.status()], [status.clone(), status]);
+    assert_eq!(node.shard.asleep(), 1);
+    node.say([Local::Return(vec![a]), Local::Get(key(2))]);
+    assert_eq!(found(&node.sync()), Some((a, true, "a".into())));
+}
+
+#[test]
+fn the_status_of_a_sleeping_queue_follows_the_lease_and_what_wakes_it() {
+    let mut node = Node::new();
+    idle(&mut node);
+    assert_eq!(node.status().ready, 0);
+    node.publish(&[b"a"]);
+    idle(&mut node);
+    assert_eq!((node.status().ready, node.status().state.0), (1, "running"));
+    node.turn([Input::Lease(node.now)]);
+    assert_eq!(node.status().state.0, "paused");
+}
+
+#[test]
+fn a_lost_node_wakes_only_the_queues_that_it_consumes_from() {
+    for consumes in [false, true] {
+        let mut node = Node::new();
+        node.turn([Input::LinkUp(PEER), Input::Live([ME, PEER].into())]);
+        if consumes {
+            node.peer_consumes();
+        }
+        idle(&mut node);
+        assert_eq!((node.status().consumers, node.shard.asleep()), (consumes.into(), 1));
+        node.peer_vanishes();
+        assert_eq!((node.status().consumers, node.shard.asleep()), (0, (!consumes).into()));
+    }
+}
+
+#[test]
+fn a_publish_wakes_the_queue_for_its_consumer() {
+    let mut node = Node::new();
+    node.consume(1);
+    idle(&mut node);
+    assert_eq!(node.shard.asleep(), 1);
+    let publish = node.publishing(&[b"a"]);
+    node.say([publish]);
+    assert!(node.sync().iter().any(|heard| matches!(heard, ToChannel::Deliver { .. })));
+}
+
+#[test]
+fn an_idle_empty_queue_releases_its_log_if_that_is_worth_a_checkpoint() {
+    static LARGE: [u8; 200_000] = [0; _];
+    for (body, is_worth) in [(&LARGE[..100], false), (&LARGE[..], true)] {
+        let mut node = Node::new();
+        node.publish(&[body]);
+        let held = node.get(1);
+        idle(&mut node);
+        assert_eq!(node.status().checkpoint, 0, "its message is live");
+        node.say([Local::Settle(vec![held], SettleReason::Acked)]);
+        idle(&mut node);
+        let status = node.status();
+        assert_eq!(status.checkpoint, if is_worth { status.log.0 } else { 0 });
+        assert_eq!(node.shard.asleep(), 1);
+    }
+}
