@@ -34,6 +34,17 @@ impl<T: Serialize + DeserializeOwned> Sleeper<T> {
         self.sleep_on();
     }
 
+    /// Stays awake, but without the spare room of its maps and lists, which a clone lacks. A value that
+    /// is too large to sleep is left alone.
+    pub(crate) fn shrink(&mut self)
+    where
+        T: Clone,
+    {
+        if postcard::to_slice(&**self, &mut [0; LARGEST]).is_ok() {
+            **self = T::clone(self);
+        }
+    }
+
     /// Goes back to sleep if it was woken only to be read.
     pub(crate) fn sleep_on(&mut self) {
         if self.packed.is_some() {

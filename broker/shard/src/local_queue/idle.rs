@@ -26,7 +26,7 @@ impl LocalQueue {
         }
     }
 
-    /// The queue has stayed quiet. Each of its parts sleeps until it is used.
+    /// The queue has stayed quiet. Its parts sleep until they are used.
     pub(crate) fn sleep(&mut self, me: Process, now: Moment) {
         let unconcerned = match (&self.leading, &self.copy) {
             (Some(Leading::Queue(leader)), Some(copy)) => {
@@ -37,8 +37,11 @@ impl LocalQueue {
         self.concern = if unconcerned { Concern::Later(None) } else { Concern::Now };
         self.used = None;
         self.client.iter_mut().for_each(Sleeper::sleep);
-        if let Some(copy) = &mut self.copy {
-            copy.replica.sleep();
+        match &mut self.copy {
+            Some(copy) if self.leading.is_some() => copy.replica.sleep(),
+            // A failover needs all mirrors of a node's queues at once, and would wait for them to wake.
+            Some(copy) => copy.replica.shrink(),
+            None => {}
         }
         if let Some(Leading::Queue(leader)) = &mut self.leading {
             leader.sleep();
@@ -74,8 +77,9 @@ impl LocalQueue {
 
     /// Whether all parts sleep that can.
     pub(crate) fn is_asleep(&self) -> bool {
-        self.client.iter().all(Sleeper::is_asleep)
-            && self.copy.iter().all(|copy| copy.replica.is_asleep())
+        self.used.is_none()
+            && self.client.iter().all(Sleeper::is_asleep)
+            && self.copy.iter().all(|copy| copy.replica.is_asleep() || self.leading.is_none())
             && !matches!(&self.leading, Some(Leading::Queue(leader)) if !leader.is_asleep())
     }
 }
