@@ -258,6 +258,7 @@ class Standby(unittest.TestCase):
         standby(paris, "follow", address, "--their-authorities", authority.certificate)
         standby(paris, "take-over")
         send(channel_at(paris), "orders", [1])
+        eventually("following", lambda: view(berlin)["role"] == "standby")
         standby(paris, "give-back")
         self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1])
 
