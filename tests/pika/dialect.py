@@ -5,7 +5,7 @@ import base64
 import http.client
 import json
 
-from cluster import Node
+from cluster import Node, eventually
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 SHOVEL = {"value": {"src-uri": "amqp://", "src-queue": "from", "dest-uri": "amqp://", "dest-queue": "to"}}
@@ -55,6 +55,8 @@ def answers(node: Node) -> dict[str, str]:
 
     for path, body in MADE:
         note("PUT", path, body, ["guest:guest", "guest:guest", "reader:p"])
+    # A shovel is listed once its node has started it.
+    eventually("a shovel", lambda: node.get("/api/shovels"))
     note("GET", "queues", None, ["nobody:p", "nobody:wrong"])
     for path in READ.split():
         note("GET", path, None, ["guest:guest", "reader:p"])
