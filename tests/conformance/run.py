@@ -131,7 +131,7 @@ def unintended(name: str, differing: list[str], intended: list[dict], used: set[
 
 def documented(intended: list[dict], pending: dict) -> str:
     """docs/compatibility.md with the lists as they are."""
-    rows = ["| where | what Warren does | why |", "| --- | --- | --- |"]
+    rows = ["| Test case | Warren's behaviour | Reason |", "| --- | --- | --- |"]
     rows += [f"| `{one['case']}` {'' if one['observation'] == '*' else one['observation'].rstrip('*')} "
              f"| {one['instead']} | {one['why']} |" for one in intended]
     late = [f"- `{theme}`: {', '.join(name.split('/')[1] for name in names)}" for theme, names in itertools.groupby(
