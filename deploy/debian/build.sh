@@ -40,7 +40,7 @@ mkdir -p "$completions" "$work"/usr/share/{zsh/vendor-completions,fish/vendor_co
 doc=$work/usr/share/doc/warren
 mkdir -p "$doc/examples" "$work/etc/warren"
 deploy/libraries.sh >"$doc/libraries.txt"
-cp docs/operations.md "$doc"
+cp -r docs/{*.md,reference} "$doc"
 cp -r deploy/{*.toml,*.cfg,monitoring,nodes} "$doc/examples"
 rm "$doc/examples/warren.toml"
 cp deploy/policy.toml "$work/etc/warren"

@@ -5,8 +5,8 @@
 #   kubectl apply --filename deploy/kubernetes/warren.yaml
 #
 # `image` below has to name where your cluster finds the image (deploy/container).
-# Clients connect to the service `warren`. docs/operations.md tells of more nodes,
-# larger disks and upgrades.
+# Clients connect to the service `warren`. docs/install.md covers scaling,
+# volume expansion and upgrades.
 
 # By this name the nodes find each other, also before they are ready.
 apiVersion: v1

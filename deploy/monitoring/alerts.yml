@@ -1,4 +1,4 @@
-# Alerts for Prometheus, each with what to do. "Operations" is docs/operations.md.
+# Prometheus alert rules, each with a runbook.
 groups:
   - name: warren
     rules:
@@ -7,81 +7,81 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} serves no clients"
-          runbook: "`warren status` and /health of the node say why, and which nodes to start."
+          summary: "{{ $labels.instance }} is not serving clients"
+          runbook: "`warren status` and the node's /health report the reason and which nodes to start."
       - alert: WarrenNodeIsDown
         expr: min by (node) (warren_node_alive) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} is down"
-          runbook: "Start it; its queues are led by others meanwhile. If its disk is lost, give it an empty data folder."
+          runbook: "Start the node; other nodes lead its queues meanwhile. If its disk is lost, start it with an empty data directory."
       - alert: WarrenQueuesAreDown
         expr: max(warren_cluster_queues_down) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} queues serve nobody"
-          runbook: "`why` in `warren queues` names for each the node that has everything: start that one."
+          summary: "{{ $value }} queues are down"
+          runbook: "Start the nodes that `why` in `warren queues` names: they have the complete replicas."
       - alert: WarrenMessagesMayBeMissing
         expr: increase(warren_cluster_unclean_takeovers_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "a queue was taken over by a copy that may lack confirmed messages"
-          runbook: "See Operations, 'When something may be missing'."
+          summary: "A replica that may lack confirmed messages took over a queue"
+          runbook: "See docs/troubleshooting.md#messages-may-be-missing-after-a-takeover"
       - alert: WarrenPublishersAreHeldBack
         expr: max by (node, alarm) (warren_node_alarm{alarm=~"memory|disk"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} has the alarm {{ $labels.alarm }}: nobody can publish"
-          runbook: "Free disk space there, or let consumers catch up. The alarm lifts by itself."
+          summary: "{{ $labels.node }} has a {{ $labels.alarm }} alarm: all publishers are blocked"
+          runbook: "Free disk space on the node, or let consumers catch up. The alarm clears automatically."
       - alert: WarrenQueueHasTooFewCopies
         expr: count(warren_queue_in_sync < 2) > 0 and count(warren_node_alive == 1) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} queues have one copy that is in sync"
-          runbook: "`why` in `warren queues` names the mirror and what it lacks. Queues that a policy keeps on one node are meant so."
+          summary: "{{ $value }} queues have only one in-sync replica"
+          runbook: "`why` in `warren queues` names the mirror and what it lacks. This is expected for queues whose policy has one replica."
       - alert: WarrenBackupTrails
         expr: warren_queue_backup_lag_seconds > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the backup of {{ $labels.queue }} on {{ $labels.backup }} is a minute behind"
-          runbook: "See to that node's disk and network: a takeover would lose what it lacks."
+          summary: "The backup of {{ $labels.queue }} on {{ $labels.backup }} is more than a minute behind"
+          runbook: "Check that node's disk and network. A failover would lose the messages that it lacks."
       - alert: WarrenDisksAreSlow
         expr: histogram_quantile(0.99, rate(warren_commit_seconds_bucket[5m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "one of a hundred writes of {{ $labels.instance }} takes half a second"
-          runbook: "Every confirm waits for such a write on all nodes in sync. See to the volume."
+          summary: "The p99 commit latency of {{ $labels.instance }} exceeds 500 ms"
+          runbook: "Check the volume. Every confirm waits for a commit on all in-sync replicas."
       - alert: WarrenDiskIsDamaged
         expr: warren_queue_copies_damaged > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot read all that it wrote"
-          runbook: "Replace the disk. See Operations, 'Damage on a disk'."
+          summary: "{{ $labels.instance }} has corrupt data on disk"
+          runbook: "Replace the disk. See docs/troubleshooting.md#disk-corruption"
       - alert: WarrenFilesRunOut
         expr: warren_process_open_files > 0.9 * warren_process_open_files_limit
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has nearly all files open that it may"
-          runbook: "Raise the limit (`ulimit -n`, LimitNOFILE) and start the node again."
+          summary: "{{ $labels.instance }} is close to its open file limit"
+          runbook: "Raise the limit (`ulimit -n`, LimitNOFILE) and restart the node."
       - alert: WarrenPolicyFileIsNotInForce
         expr: warren_policy_file_in_force == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the policy file of {{ $labels.instance }} is not what is in force"
-          runbook: "`warren policy check FILE` names its mistakes."
+          summary: "The policy file of {{ $labels.instance }} is not in effect"
+          runbook: "`warren status` shows the reason, and `warren policy check FILE` lists the file's errors."
       - alert: WarrenStandbyIsBehind
         expr: warren_standby_lag_age_seconds > 30 or warren_standby_lag_messages > 100000 or warren_standby_unknown_queues > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not keep up with the active site"
-          runbook: "`warren standby status` says by how much, and what does not work."
+          summary: "{{ $labels.instance }} is falling behind the active site"
+          runbook: "`warren standby status` shows the lag and any errors."

@@ -1,4 +1,4 @@
-"""Three machines of bare Debian become a cluster by the lines of docs/operations.md; then
+"""Three machines of bare Debian become a cluster by the lines of docs/install.md; then
 packages are upgraded, removed, installed again and purged, as on machines in use.
 
     install.py BASE PACKAGE LATER
@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from machines import Machine, Machines, eventually
 
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "operations.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "install.md"
 MESSAGES = 100
 # The number of connections that a node takes without further settings, and half as many files.
 FILES = 15_000
@@ -22,8 +22,8 @@ FILES = 15_000
 
 def manual() -> list[str]:
     """What is typed on one machine, then on each, then on one of them."""
-    section = re.search(r"\n### Three machines\n(.*?)\n##", MANUAL.read_text(), re.DOTALL)[1]
-    first, each, last = re.findall(r"```\n(.*?)```", section, re.DOTALL)
+    section = re.search(r"\n## Install on three machines\n(.*?)\n##", MANUAL.read_text(), re.DOTALL)[1]
+    first, each, last = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     assert len((first + each + last).splitlines()) <= 10, "more than ten lines"
     return [first, each, last]
 
