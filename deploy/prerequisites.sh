@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|rust|clients|java|drills|delivery|page|deb|packages|rabbitmq
+# and says which. Usage: prerequisites.sh build|python|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq
 set -euo pipefail
 
 what=${1:-build}
@@ -61,6 +61,9 @@ delivery)
     # Debian keeps a server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || need postgres postgresql
     ;;
+manual)
+    need amqp-publish amqp-tools
+    ;;
 page)
     need node nodejs
     need npm npm
@@ -84,7 +87,7 @@ rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
 *)
-    echo "usage: $0 build|python|rust|clients|java|drills|delivery|page|deb|packages|rabbitmq" >&2
+    echo "usage: $0 build|python|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq" >&2
     exit 2
     ;;
 esac
