@@ -1,9 +1,9 @@
-# The image of one node. In a clone of the repository:
+# The image of a Warren node. Build it from the repository's root:
 #
 #   docker build --tag warren --file deploy/container/Dockerfile .
 #
-# The program is compiled for it, which takes a quarter of an hour and 5 GB of memory. With a Debian
-# package of it (`make deb`) that is spared:
+# This compiles Warren and RocksDB, which needs 5 GB of memory and can take over half an hour on
+# two cores. To reuse the binary from a Debian package (`make deb`) instead:
 #
 #   dpkg-deb --extract warren_*.deb /tmp/warren
 #   docker build --tag warren --file deploy/container/Dockerfile --build-context program=/tmp/warren .
@@ -26,7 +26,7 @@ COPY --from=build /program /
 
 FROM debian:bookworm-slim
 COPY --from=program /usr /usr
-# The number is what Kubernetes and the owners of volumes know.
+# The UID is fixed because Kubernetes manifests and volume ownership refer to it.
 RUN useradd --uid 5672 --user-group --create-home --home-dir /var/lib/warren --shell /usr/sbin/nologin warren
 ENV WARREN_NODE__DATA=/var/lib/warren/data \
     WARREN_AMQP__LISTEN=0.0.0.0:5672 \
@@ -34,7 +34,7 @@ ENV WARREN_NODE__DATA=/var/lib/warren/data \
 VOLUME /var/lib/warren
 EXPOSE 5672 7100 7200 7200/udp 15672 15692
 USER 5672:5672
-# A node that waits for others is healthy: to start it again would not help.
+# A node that is waiting for its peers counts as healthy, because a restart would not help.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/bin/bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [[ $status == 200 ]]"]
 ENTRYPOINT ["/usr/bin/warren"]
 CMD ["server"]

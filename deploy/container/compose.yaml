@@ -1,10 +1,10 @@
-# Three nodes on this machine, for trials:
+# A three-node cluster on one machine, for evaluation:
 #
 #   docker compose --file deploy/container/compose.yaml up --build
 #
-# Clients of this machine connect to the ports 5672 to 5674 as guest; the management
-# pages are at http://localhost:15672 to 15674. On machines of their own, give each node
-# its own file with its own addresses, and a password.
+# Local clients connect to ports 5672 to 5674 as guest. The management page is at
+# http://localhost:15672 (to 15674). To run nodes on separate machines, give each node its
+# own file with its own addresses, and set a password.
 name: warren
 
 x-node: &node
@@ -12,7 +12,7 @@ x-node: &node
   build:
     context: ../..
     dockerfile: deploy/container/Dockerfile
-  # Longer than a node takes to hand over its queues.
+  # Allow time for a node to hand over its queues.
   stop_grace_period: 2m
   restart: unless-stopped
   read_only: true
@@ -28,11 +28,11 @@ x-environment: &environment
   WARREN_CLUSTER__SECRET_FILE: /etc/warren/secret
   WARREN_PEER__LISTEN: 0.0.0.0:7100
   WARREN_MEMBERSHIP__LISTEN: 0.0.0.0:7200
-  # Docker connects for the clients of this machine, from an address of its own.
+  # Docker proxies local clients, so their connections do not come from a loopback address.
   WARREN_USERS__LOOPBACK_ONLY: "[]"
 
 services:
-  # Makes the secret by which the nodes know each other, once.
+  # Generates the cluster secret on the first start.
   secret:
     <<: *node
     restart: "no"

@@ -1,5 +1,5 @@
-# What Prometheus needs to know of three nodes. RabbitMQ's Grafana dashboards and warren.json
-# show what comes of it.
+# Prometheus configuration for three nodes. RabbitMQ's Grafana dashboards and warren.json
+# display the metrics.
 global:
   scrape_interval: 15s
 rule_files:
