@@ -61,7 +61,7 @@ fn broken_rules_are_noticed() {
     });
     found.sort_by_key(|(rule, _)| rules.iter().position(|listed| listed == rule));
     if let Some(file) = file {
-        let mut table = "| rule broken | where stated | first seed |\n| --- | --- | --- |\n".to_owned();
+        let mut table = "| Mutation | Section | First failing seed |\n| --- | --- | --- |\n".to_owned();
         for (rule, seed) in &found {
             let (section, instead) = rule.about();
             let seed = seed.map_or("–".to_owned(), |seed| seed.to_string());

@@ -75,8 +75,7 @@ fn broken_rules_are_noticed() {
     let only = std::env::var("WARREN_RULE").ok();
     let file = std::env::var("WARREN_PROOF").ok();
     let mut table =
-        "| rule broken | where stated | simulation | model checker | scenario |\n| --- | --- | --- | --- | --- |\n"
-            .to_owned();
+        "| Mutation | Section | Simulation | Model checker | Scenario |\n| --- | --- | --- | --- | --- |\n".to_owned();
     let mut missed = Vec::new();
     for rule in Mutation::REPLICA.iter().copied().filter(|rule| only.as_ref().is_none_or(|o| *o == format!("{rule:?}")))
     {
