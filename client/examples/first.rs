@@ -8,12 +8,12 @@ use warren_client::{Broker, Message, Sqlite, Topology};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    // The nodes of the cluster: while one is down, another one is taken.
+    // List all nodes: the client fails over to the next one.
     let nodes = [5672, 5673, 5674].map(|port| format!("amqp://guest:guest@localhost:{port}"));
     let broker = Broker::connect(nodes.join(",")).await?;
     broker.declare(&Topology::new().queue("orders").queue("orders.failed")).await?;
 
-    // The message is sent if this transaction is committed, and only then.
+    // The message is sent if and only if this transaction commits.
     let database = Sqlite::open("shop.db").await?;
     let pool = database.pool().clone();
     let outbox = Outbox::open(broker.clone(), database.clone(), "shop").await?;
@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     outbox.save(&mut transaction, &Message::to_queue("orders").json(&"two apples")?).await?;
     transaction.commit().await?;
 
-    // It may come twice, and is handled once.
+    // The message may be delivered twice. The inbox detects the duplicate.
     let inbox = Inbox::open(database, "packing").await?;
     let packing = broker.consumer("orders").park_in("orders.failed").run(move |order| {
         let (inbox, pool) = (inbox.clone(), pool.clone());
