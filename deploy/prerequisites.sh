@@ -63,6 +63,7 @@ delivery)
     ;;
 manual)
     need amqp-publish amqp-tools
+    need curl curl
     ;;
 page)
     need node nodejs

@@ -133,7 +133,7 @@ class Modes(Example):
         commands, cleanup = self.page.code(heading, "sh")
         file = re.search(rf"^## {heading}$.*?Save as `(.*?)`", self.page.prose, re.MULTILINE | re.DOTALL)[1]
         (self.home / file).write_text(self.localize(policy))
-        self.assertRegex(self.shell(commands), r"(?m)^hello", "the consumer prints the message")
+        self.assertRegex(self.shell(commands), r"(?m)^hello$", "the consumer prints the message")
         yield
         self.shell(cleanup)
         for port in self.ports.values():
@@ -145,15 +145,15 @@ class Modes(Example):
 
     def test_mirror(self):
         with self.example("Mirror"):
-            self.assertEqual(self.queue("orders")["policy"], "everywhere")
+            self.assertIn("Policy 'everywhere'", self.shell("warren policy explain orders"))
             self.eventually("all replicas are in sync", lambda: len(self.queue("orders")["in_sync"]) == 3)
 
     def test_primary_backup(self):
         with self.example("Primary-backup"):
-            queue = self.queue("orders")
-            self.assertEqual((queue["leader"], queue["mirrors"]), ("node-2", ["node-1"]))
-            refusal = self.shell("! amqp-declare-queue --url amqp://127.0.0.1:5672 --durable --queue orders 2>&1")
-            self.assertIn("320", refusal)
+            self.eventually("node-2 leads", lambda: self.queue("orders")["leader"] == "node-2")
+            self.assertEqual(self.queue("orders")["mirrors"], ["node-1"])
+            connect = "amqp-declare-queue --url amqp://127.0.0.1:5672 --durable --queue orders 2>&1 || true"
+            self.eventually("the former primary rejects clients", lambda: "error 320" in self.shell(connect))
 
     def test_remote(self):
         with self.example("Remote"):
