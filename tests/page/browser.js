@@ -1,7 +1,7 @@
-// A browser without what it does in the background, and what every test does with the page.
+// Launches Chromium without background traffic, and provides the helpers that all tests share.
 
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
@@ -22,16 +22,18 @@ export function launch() {
   return chromium.launch({ executablePath, args: QUIET });
 }
 
-/** Opens a page that fails the test if anything in it runs that is not the page's own. */
+/** Opens a page that records script errors, native dialogs and CSP violations in `page.wrong`. */
 export async function open(browser, options = {}) {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ...options });
-  // What is waited for comes within a second; a busy machine may take long for it.
+  // Most waits take under a second, but a loaded machine can take much longer.
   context.setDefaultTimeout(90000);
   if (process.env.PAGE) {
-    // The page as it is on the disk, so that a change of it can be tried without a build.
+    // Serve the page from disk, so that changes can be tested without a build.
     await context.route('**/page/**', (route) => {
       const file = new URL(route.request().url()).pathname.replace(/^\/page\/([0-9a-f]{16}\/)?/, '');
-      return route.fulfill({ path: join(process.env.PAGE, file) });
+      const path = join(process.env.PAGE, file);
+      // The binary's index.html can preload a file that has since been renamed.
+      return route.fulfill(existsSync(path) ? { path } : { status: 404 });
     });
   }
   const page = await context.newPage();
@@ -47,14 +49,14 @@ export async function open(browser, options = {}) {
   return page;
 }
 
-export async function login(page, url, password = 'guest') {
+export async function login(page, url, password = 'guest', user = 'guest') {
   await page.goto(url);
-  await page.getByLabel('User').fill('guest');
+  await page.getByLabel('Username').fill(user);
   await page.getByLabel('Password').fill(password);
   await page.keyboard.press('Enter');
 }
 
-/** Waits until the view that the address names has its data. */
+/** Waits until the current view has loaded its data. */
 export const settled = (page) =>
   page.waitForFunction(
     () => document.querySelector('#main')?.getAttribute('aria-busy') === 'false' && !document.querySelector('.loading'),
@@ -62,7 +64,7 @@ export const settled = (page) =>
 
 export async function view(page, base, where) {
   if (page.url().startsWith(`${base}/`)) {
-    // What the last view has said of itself does not count for this one.
+    // Clear the previous view's state, so that `settled` waits for the new view.
     await page.evaluate((hash) => {
       document.querySelector('#main')?.removeAttribute('aria-busy');
       location.hash = hash;
@@ -73,15 +75,27 @@ export async function view(page, base, where) {
   await settled(page);
 }
 
-/** Serious findings of axe, each in a line. */
-export async function barriers(page) {
-  // The page's own policy forbids scripts of others, so the browser brings this one.
+/** The serious accessibility violations that axe finds, one per line. */
+export async function accessibilityViolations(page) {
+  // The page's CSP forbids script tags, so axe is injected through the browser.
   await page.evaluate(AXE);
   const { violations } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
-  const grave = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical');
-  return grave.flatMap(({ id, nodes }) =>
+  const serious = violations.filter(({ impact }) => impact === 'serious' || impact === 'critical');
+  return serious.flatMap(({ id, nodes }) =>
     nodes
       .slice(0, 3)
       .map((node) => `${id}: ${node.html.slice(0, 160)}: ${node.failureSummary?.split('\n')[1]?.trim()}`),
   );
+}
+
+const NOUNS = 'binding|change|channel|connection|consumer|exchange|leader|link|message|node|problem|queue|replica';
+
+/** The phrases on the page in which a number disagrees with its noun, such as "1 queues" or "2 queue". */
+export async function wrongPlurals(page) {
+  const text = await page.locator('body').innerText();
+  // The lookbehind skips digits that end a name (node-1) or a larger number.
+  const phrases = text.matchAll(
+    new RegExp(`(?<![\\w.:\\u202f-])(\\d[\\d\\u202f]*) (?:${NOUNS})(s?)\\b(?! leaders)`, 'g'),
+  );
+  return [...phrases].filter(([, number, suffix]) => (number === '1') === (suffix === 's')).map(([phrase]) => phrase);
 }

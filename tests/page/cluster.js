@@ -1,4 +1,4 @@
-// Three nodes of the program on free ports, in a folder that is gone afterwards.
+// A three-node cluster on free ports, with a temporary data directory.
 
 import { execFile, spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 
 const run = promisify(execFile);
 
-/** Asks until something is true, or says what was missing when the time is over. */
+/** Polls until a condition holds, and fails with its description after the timeout. */
 export async function until(what, is, seconds = 90) {
   const deadline = Date.now() + seconds * 1000;
   for (;;) {
@@ -35,7 +35,7 @@ export class Cluster {
     await this.look();
   }
 
-  /** Finds the nodes' processes and addresses, after somebody else has started nodes. */
+  /** Reads the process IDs and addresses of the nodes. They change when a drill restarts nodes. */
   async look() {
     const { stdout } = await run(this.program, ['cluster', 'status', '--data', this.data, '--json']);
     this.nodes = JSON.parse(stdout).processes;
@@ -47,12 +47,12 @@ export class Cluster {
     await rm(this.data, { recursive: true, force: true });
   }
 
-  /** Ends a node's process at once. */
+  /** Kills a node with SIGKILL. */
   kill(nth) {
     process.kill(this.nodes[nth].pid, 'SIGKILL');
   }
 
-  /** The API with basic authentication, as any tool asks it. */
+  /** Calls the API with basic authentication. */
   async api(method, path, body, nth = 0) {
     const answer = await fetch(`${this.nodes[nth].http}/api/${path}`, {
       method,

@@ -1,10 +1,10 @@
-// The management page in a real browser, by clicks and keys, against three real nodes.
+// Tests the management page in a real browser against a three-node cluster.
 
 import assert from 'node:assert/strict';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
 
-import { barriers, launch, login, open, settled, view } from './browser.js';
+import { accessibilityViolations, launch, login, open, settled, view, wrongPlurals } from './browser.js';
 import { Cluster, until } from './cluster.js';
 
 const HOSTILE = '<img src=x onerror=alert(1)>"\'&';
@@ -12,7 +12,7 @@ const HOSTILE = '<img src=x onerror=alert(1)>"\'&';
 let cluster;
 let browser;
 let page;
-/** The node that the page is asked from. */
+/** The node that serves the page. */
 const base = () => cluster.nodes[0].http;
 const button = (name) => page.getByRole('button', { name, exact: true });
 const dialog = () => page.getByRole('dialog');
@@ -27,90 +27,92 @@ after(async () => {
   await cluster?.stop();
 });
 
-test('a login is checked, and the session is the browser’s own secret', async () => {
+test('login checks the password and sets a protected session cookie', async () => {
   await login(page, base(), 'wrong');
-  await page.getByText('No such user, or another password.').waitFor();
+  await page.getByText('Incorrect username or password.').waitFor();
   await login(page, base());
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
+  await page.getByRole('heading', { name: 'Cluster healthy' }).waitFor();
   const [cookie] = await page.context().cookies();
   assert.deepEqual([cookie.httpOnly, cookie.sameSite], [true, 'Strict']);
   assert.equal(await page.evaluate(() => document.cookie), '');
-  // Another site can make the browser send the cookie at most, never the header.
+  // A cross-site request can carry the cookie, but not the header.
   const send = (url, headers) =>
     fetch(url, { method: 'PUT', headers: { cookie: `${cookie.name}=${cookie.value}`, ...headers }, body: '{}' });
   assert.equal((await send(`${base()}/api/queues/%2F/forged`, {})).status, 401);
-  // The session holds at the other nodes, too.
+  // The session is also valid on the other nodes.
   assert.equal((await send(`${cluster.nodes[1].http}/api/queues/%2F/mine`, { 'x-warren-page': '1' })).status, 201);
   await cluster.api('DELETE', 'queues/%2F/mine');
 });
 
-test('a queue is made, gets a message, shows it, is bound and purged', async () => {
+test('add a queue, publish and get a message, bind and purge', async () => {
   await page.getByRole('link', { name: 'Queues', exact: true }).first().click();
-  await button('New queue').first().click();
+  await button('Add queue…').first().click();
   await dialog().getByLabel('Name', { exact: true }).fill('orders');
   await page.keyboard.press('Enter');
   await page.getByRole('heading', { name: 'orders' }).waitFor();
 
-  await button('Publish…').click();
-  await dialog().getByLabel('Message').fill('{"order": 17}');
+  await button('Publish message…').click();
+  await dialog().getByLabel('Payload').fill('{"order": 17}');
   await dialog().getByRole('button', { name: 'Publish' }).click();
-  await page.getByText('The message is published and confirmed').waitFor();
+  await page.getByText('Message published').waitFor();
   await page.locator('.tile', { hasText: 'Ready' }).getByText('1', { exact: true }).waitFor();
 
   await button('Get messages…').click();
-  await dialog().getByRole('button', { name: 'Get' }).click();
+  await dialog().getByRole('button', { name: 'Get messages' }).click();
   await dialog().getByText('"order": 17').waitFor();
   await page.keyboard.press('Escape');
 
-  await button('Bind…').click();
-  await dialog().getByLabel('Exchange').fill('amq.topic');
+  await button('Add binding…').click();
+  await dialog().getByLabel('Source exchange').fill('amq.topic');
   await dialog().getByLabel('Routing key').fill('order.*');
   await dialog().getByRole('button', { name: 'Bind' }).click();
-  await page.getByRole('region', { name: 'Bindings to it' }).getByText('order.*').waitFor();
+  await page.getByRole('region', { name: 'Incoming bindings' }).getByText('order.*').waitFor();
   const bound = await cluster.api('GET', 'queues/%2F/orders/bindings');
   assert.ok(bound.some((row) => row.source === 'amq.topic' && row.routing_key === 'order.*'));
 
-  // What cannot be taken back wants the name.
+  // An irreversible action requires typing the name.
   await button('Purge…').click();
-  await dialog().getByText('1 message').waitFor();
-  await dialog().getByRole('button', { name: 'Purge it' }).click();
-  await dialog().getByText('That is not the name.').waitFor();
+  await dialog().getByText('1 message', { exact: true }).waitFor();
+  await dialog().getByRole('button', { name: 'Purge queue' }).click();
+  await dialog().getByText('The text does not match “orders”.').waitFor();
   await dialog().getByRole('textbox').fill('orders');
   await page.keyboard.press('Enter');
   await page.locator('.tile', { hasText: 'Ready' }).getByText('0', { exact: true }).waitFor();
 });
 
-test('a policy says what it would change, and the copies follow it', async () => {
-  const copies = page.getByRole('region', { name: 'Copies' }).last();
-  assert.equal(await copies.getByRole('row').count(), 4);
+test('a policy is previewed before it is applied, and changes the replicas', async () => {
+  const replicas = page.getByRole('region', { name: 'Replicas' }).last();
+  assert.equal(await replicas.getByRole('row').count(), 4);
+  assert.deepEqual(await replicas.getByRole('columnheader').allInnerTexts(), ['Node', 'Role', 'State', 'Details']);
+  assert.deepEqual(await replicas.locator('td:nth-child(2)').allInnerTexts(), ['leader', 'mirror', 'mirror']);
   await page.getByRole('link', { name: 'Policies' }).click();
-  await button('New policy').first().click();
-  await dialog().getByLabel('Name', { exact: true }).fill('two copies');
-  await dialog().getByLabel('For names that match').fill('^orders$');
+  await button('Add policy…').first().click();
+  await dialog().getByLabel('Name', { exact: true }).fill('two replicas');
+  await dialog().getByLabel('Pattern').fill('^orders$');
   for (const [nth, [name, value]] of [
     ['ha-mode', 'exactly'],
     ['ha-params', '2'],
   ].entries()) {
-    await dialog().getByLabel('What it says: name').nth(nth).fill(name);
-    await dialog().getByLabel('What it says: value').nth(nth).fill(value);
+    await dialog().getByLabel('Definition: key').nth(nth).fill(name);
+    await dialog().getByLabel('Definition: value').nth(nth).fill(value);
   }
-  await dialog().getByRole('button', { name: 'See what would change' }).click();
-  await dialog().getByText('1 queue would be kept otherwise').waitFor();
-  assert.deepEqual(await cluster.api('GET', 'policies'), [], 'nothing is in force before one has seen it');
-  await dialog().getByRole('button', { name: 'Put it in force' }).click();
-  await page.getByText('The policy is in force').waitFor();
+  await dialog().getByRole('button', { name: 'Preview changes' }).click();
+  await dialog().getByText('1 queue is affected').waitFor();
+  assert.deepEqual(await cluster.api('GET', 'policies'), [], 'the preview does not apply the policy');
+  await dialog().getByRole('button', { name: 'Apply policy' }).click();
+  await page.getByText('Policy applied').waitFor();
   await view(page, base(), 'queue/%2F/orders');
-  await until('two copies are shown', async () => (await copies.getByRole('row').count()) === 3);
+  await until('two replicas are shown', async () => (await replicas.getByRole('row').count()) === 3);
 });
 
-/** The samples of a counter as a node tells them, by their time. */
+/** The samples of the publish counter as reported by one node, by timestamp. */
 const published = async (nth) => {
   const query = 'overview?msg_rates_age=600&msg_rates_incr=5';
   const { message_stats: stats } = await cluster.api('GET', query, undefined, nth);
   return new Map(stats.publish_details.samples.map(({ timestamp, sample }) => [timestamp, sample]));
 };
 
-test('a node that is killed is told of, and so is its return', async () => {
+test('a killed node and its recovery are reported', async () => {
   const message = { properties: {}, routing_key: 'orders', payload: 'x', payload_encoding: 'string' };
   for (let sent = 0; sent < 5; sent += 1) await cluster.api('POST', 'exchanges/%2F/amq.default/publish', message, 2);
   const grown = await until('the last node has counted them', async () => {
@@ -119,32 +121,34 @@ test('a node that is killed is told of, and so is its return', async () => {
   });
   await view(page, base(), '');
   cluster.kill(2);
-  await page.getByRole('region', { name: 'State of the cluster' }).getByText('node-3 is down').waitFor();
-  await keep(page, 'node-down');
+  await page.getByRole('region', { name: 'Cluster health' }).getByText('node-3 is down').waitFor();
+  await screenshot(page, 'node-down');
   await cluster.up();
-  await page.getByRole('heading', { name: 'All is well' }).waitFor();
-  // What the dead process had counted stays in the history, and every node tells the same.
+  await page.getByRole('heading', { name: 'Cluster healthy' }).waitFor();
+  // The history keeps the counts of the killed process, and all nodes agree on it.
   await until('another sample', async () => Math.max(...(await published(0)).keys()) > grown[0][0] + 5000);
-  const told = await Promise.all([0, 1, 2].map(published));
+  const reported = await Promise.all([0, 1, 2].map(published));
   const growth = (counts) => counts.get(grown[0][0]) - counts.get(grown.at(-1)[0]);
-  assert.deepEqual(told.map(growth), Array(3).fill(grown[0][1] - grown.at(-1)[1]));
+  assert.deepEqual(reported.map(growth), Array(3).fill(grown[0][1] - grown.at(-1)[1]));
   await page.getByRole('link', { name: 'Timeline' }).click();
-  await page.getByText('node-3 is down').waitFor();
-  await page.getByText('node-3 is up').waitFor();
-  await page.getByText('policies › / › two copies').waitFor();
+  // The server words the events. The page must show the failure as a problem, and the recovery as none.
+  const events = page.getByRole('row').filter({ hasText: /node-3 is/ });
+  await events.filter({ hasText: 'down', has: page.locator('.tag.bad') }).waitFor();
+  await events.filter({ hasText: /up|running/, hasNot: page.locator('.tag.bad') }).waitFor();
+  await page.getByText('policies › / › two replicas').waitFor();
 });
 
 test('users, limits, several queues at once, moves, definitions and a drain', async () => {
   const main = page.locator('#main');
   await view(page, base(), 'users');
-  await button('New user').click();
+  await button('Add user…').click();
   await dialog().getByLabel('Name', { exact: true }).fill('shop');
-  await dialog().getByRole('button', { name: 'Make one up' }).click();
-  await dialog().getByLabel('May do here').selectOption('monitoring');
-  await dialog().getByRole('button', { name: 'Make it' }).click();
+  await dialog().getByRole('button', { name: 'Generate password' }).click();
+  await dialog().getByLabel('Tags').selectOption('monitoring');
+  await dialog().getByRole('button', { name: 'Add user' }).click();
   await page.getByRole('heading', { name: 'shop' }).waitFor();
-  await button('Limits…').click();
-  await dialog().getByLabel('Connections at most').fill('5');
+  await button('Set limits…').click();
+  await dialog().getByLabel('Max connections').fill('5');
   await page.keyboard.press('Enter');
   await main.getByText('5', { exact: true }).waitFor();
   const shop = await cluster.api('GET', 'users/shop');
@@ -157,12 +161,12 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   }
   await view(page, base(), 'queue/%2F/one');
   await button('Move messages…').click();
-  await dialog().getByLabel('To the queue').fill('two');
-  await dialog().getByRole('button', { name: 'Move them' }).click();
+  await dialog().getByLabel('Destination queue').fill('two');
+  await dialog().getByRole('button', { name: 'Move messages' }).click();
   await until('both are in one queue', async () => (await cluster.api('GET', 'queues/%2F/two')).messages_ready === 2);
   await view(page, base(), 'queues?name=o');
-  await page.getByLabel('choose //one').check();
-  await page.getByLabel('choose //two').check();
+  await page.getByLabel('Select //one').check();
+  await page.getByLabel('Select //two').check();
   await button('Delete…').click();
   await dialog().getByText('2 messages').waitFor();
   await dialog().getByRole('textbox').fill('2');
@@ -170,40 +174,40 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await page.getByText('2 queues deleted').waitFor();
 
   await view(page, base(), 'definitions');
-  await button('Import a file…').click();
+  await button('Import definitions…').click();
   const file = { vhosts: [{ name: 'brought' }], queues: [{ name: 'a', vhost: 'none', durable: true, arguments: {} }] };
   const buffer = Buffer.from(JSON.stringify(file));
   await dialog().getByLabel('File').setInputFiles({ name: 'definitions.json', mimeType: 'application/json', buffer });
-  await dialog().getByRole('button', { name: 'See what it would do' }).click();
-  await dialog().getByText('Cannot be imported, and would be left out (1)').waitFor();
-  await dialog().getByRole('button', { name: 'Import it' }).click();
-  await page.getByText('The definitions are imported').waitFor();
+  await dialog().getByRole('button', { name: 'Preview import' }).click();
+  await dialog().getByText('Invalid entries that will be skipped (1)').waitFor();
+  await dialog().getByRole('button', { name: 'Import', exact: true }).click();
+  await page.getByText('Definitions imported').waitFor();
   assert.ok((await cluster.api('GET', 'vhosts')).some((vhost) => vhost.name === 'brought'));
-  const [download] = await Promise.all([page.waitForEvent('download'), button('Download').click()]);
+  const [download] = await Promise.all([page.waitForEvent('download'), button('Export definitions').click()]);
   assert.match(download.suggestedFilename(), /^definitions-.*\.json$/);
 
   await view(page, base(), 'node/node-2');
   await button('Drain…').click();
-  await dialog().getByRole('button', { name: 'Drain it' }).click();
-  await page.getByRole('heading', { name: 'Drained: you may stop it now' }).waitFor();
-  await button('Let it lead again').click();
+  await dialog().getByRole('button', { name: 'Drain node' }).click();
+  await page.getByRole('heading', { name: 'Drained: the node can be stopped' }).waitFor();
+  await button('Undrain').click();
   await button('Drain…').waitFor();
   assert.deepEqual(page.wrong, []);
 });
 
-test('clients are listed in pages, and every node gives the same answers', async () => {
+test('client lists are paginated and identical on all nodes', async () => {
   await cluster.api('PUT', 'queues/%2F/fed', {});
   const value = { 'src-uri': 'amqp:///', 'src-queue': 'fed', 'dest-uri': 'amqp:///', 'dest-queue': 'eaten' };
   await cluster.api('PUT', 'parameters/shovel/%2F/mover', { value });
   const page_of = (list, nth) => cluster.api('GET', `${list}?page=1&page_size=1&name=fed`, undefined, nth);
   for (const nth of [0, 1, 2]) {
-    // Nodes hear of a new queue one after the other.
+    // Nodes learn about a new queue at different times.
     await until('the shovel consumes', async () => (await page_of('consumers', nth)).filtered_count === 1);
     const { items, total_count: all } = await page_of('consumers', nth);
     assert.deepEqual([items[0].queue.name, items.length, all], ['fed', 1, 1]);
     const rows = await cluster.api('GET', 'connections?page=1&page_size=1&sort=name', undefined, nth);
     assert.deepEqual([rows.items.length, rows.total_count, rows.page_count], [1, 2, 2]);
-    // Only one of them runs it.
+    // The shovel runs on one node, but every node can restart it.
     await cluster.api('DELETE', 'shovels/vhost/%2F/mover/restart', undefined, nth);
     await until('it moves again', async () => (await cluster.api('GET', 'shovels'))[0].state === 'running');
   }
@@ -219,7 +223,7 @@ test('clients are listed in pages, and every node gives the same answers', async
   for (const queue of ['fed', 'eaten']) await cluster.api('DELETE', `queues/%2F/${queue}`);
 });
 
-test('what waits for its time is shown, moved and cancelled', async () => {
+test('scheduled messages are listed, rescheduled and canceled', async () => {
   await cluster.api('PUT', 'exchanges/%2F/later', {
     type: 'x-delayed-message',
     arguments: { 'x-delayed-type': 'fanout' },
@@ -230,17 +234,157 @@ test('what waits for its time is shown, moved and cancelled', async () => {
   await cluster.api('POST', 'exchanges/%2F/later/publish', message);
   await view(page, base(), 'exchange/%2F/later');
   await page.getByText('in 59').waitFor();
-  await button('Move…').click();
-  await dialog().getByLabel('Seconds from now').fill('7200');
+  await button('Reschedule…').click();
+  await dialog().getByLabel('Delay from now (seconds)').fill('7200');
   await page.keyboard.press('Enter');
   await page.getByText('in 1').waitFor();
   await button('Cancel…').click();
-  await dialog().getByRole('button', { name: 'Cancel it' }).click();
-  await page.getByText('Nothing waits.').waitFor();
+  await dialog().getByRole('button', { name: 'Cancel delivery' }).click();
+  await page.getByText('No scheduled messages.').waitFor();
   await cluster.api('DELETE', 'exchanges/%2F/later');
 });
 
-test('a standby site says whom it follows', async (t) => {
+test('nouns and verbs agree with their counts', async () => {
+  const other = await open(browser);
+  let count = 0;
+  // The counts are injected because a real cluster cannot have all these problems at the same time.
+  const patch = (url, change) =>
+    other.route(url, async (route) => {
+      const response = await route.fetch();
+      await route.fulfill({ response, json: { ...(await response.json()), ...change() } });
+    });
+  await patch('**/api/unwell', () => {
+    const some = { count, queues: Array(count).fill({ vhost: '/', name: 'q' }) };
+    return {
+      queues: { down: some, short: some, behind: some, unclean: some },
+      links: Array(count).fill({ name: 'l' }),
+    };
+  });
+  await patch('**/api/overview?*', () => ({
+    object_totals: { queues: count, exchanges: count, connections: count, channels: count, consumers: count },
+  }));
+  await patch('**/api/nodes/node-1/drain', () => ({ drained: true, moving: 0, waiting: count, stuck: [] }));
+  await login(other, base());
+  await settled(other);
+  const expected = {
+    1: {
+      'node/node-1': ['Draining: 1 queue remaining', '1 queue is waiting for another replica to synchronize.'],
+      '': [
+        '1 queue has no leader',
+        '1 queue has too few in-sync replicas',
+        '1 queue has an out-of-sync replica',
+        '1 queue may have lost messages',
+        '1 link cannot connect',
+        '1 exchange',
+        '1 channel, 1 consumer',
+      ],
+    },
+    2: {
+      'node/node-1': ['Draining: 2 queues remaining', '2 queues are waiting for another replica to synchronize.'],
+      '': [
+        '2 queues have no leader',
+        '2 queues have too few in-sync replicas',
+        '2 queues have an out-of-sync replica',
+        '2 queues may have lost messages',
+        '2 links cannot connect',
+        '2 exchanges',
+        '2 channels, 2 consumers',
+      ],
+    },
+  };
+  for (count of [1, 2]) {
+    for (const [place, texts] of Object.entries(expected[count])) {
+      await view(other, base(), place);
+      for (const text of texts) await other.getByText(text, { exact: true }).waitFor();
+      assert.deepEqual(await wrongPlurals(other), []);
+    }
+  }
+  await other.unrouteAll({ behavior: 'ignoreErrors' });
+  await other.setContent('<p>1 queues, 2 message, 1 node, 11 nodes, node-2 leader</p>');
+  assert.deepEqual(await wrongPlurals(other), ['1 queues', '2 message'], 'the check detects both mistakes');
+  await other.context().close();
+});
+
+test('actions are offered only in the virtual hosts where the user has permissions', async (t) => {
+  const all = { configure: '.*', write: '.*', read: '.*' };
+  for (const vhost of ['own', 'foreign']) {
+    await cluster.api('PUT', `vhosts/${vhost}`, {});
+    t.after(() => cluster.api('DELETE', `vhosts/${vhost}`));
+    await cluster.api('PUT', `queues/${vhost}/jobs`, {});
+    await cluster.api('POST', `bindings/${vhost}/e/amq.topic/q/jobs`, { routing_key: 'job.*' });
+  }
+  await cluster.api('PUT', 'users/watcher', { password: 'watcher', tags: 'monitoring,policymaker' });
+  await cluster.api('PUT', 'permissions/own/watcher', all);
+  const other = await open(browser);
+  const [requested, refused] = [[], []];
+  await login(other, base(), 'watcher', 'watcher');
+  await other.getByRole('option', { name: 'foreign' }).waitFor({ state: 'attached' });
+  await settled(other);
+  other.on('response', (response) => {
+    const { pathname } = new URL(response.url());
+    requested.push(pathname);
+    // The page finds the user's virtual hosts by requesting their policies.
+    if ([401, 403].includes(response.status()) && !pathname.match(/^\/api\/policies\/(?!explain)[^/]+$/))
+      refused.push(pathname);
+  });
+  const actions = async (place) => {
+    await view(other, base(), place);
+    return other.locator('#main button:not([aria-pressed])').allInnerTexts();
+  };
+  assert.deepEqual(await actions('queue/own/jobs'), [
+    'Publish message…',
+    'Get messages…',
+    'Move messages…',
+    'Purge…',
+    'Delete…',
+    'Add binding…',
+    'Unbind',
+  ]);
+  for (const place of ['queue/foreign/jobs', 'exchange/foreign/amq.topic']) {
+    assert.deepEqual(await actions(place), [], place);
+    await other.getByText('Read-only: you have no permissions in this virtual host.').waitFor();
+  }
+  for (const place of ['vhost/foreign', 'cluster', 'node/node-1', 'connections', 'timeline'])
+    assert.deepEqual(await actions(place), [], place);
+
+  await view(other, base(), 'queues?name=jobs');
+  await other.getByLabel('Select own/jobs').waitFor();
+  assert.equal(await other.getByRole('link', { name: 'jobs' }).count(), 2);
+  assert.equal(await other.getByLabel('Select foreign/jobs').count(), 0);
+  for (const [place, name] of [
+    ['exchanges', 'Add exchange…'],
+    ['queues', 'Add queue…'],
+    ['policies', 'Add policy…'],
+    ['links', 'Add shovel…'],
+  ]) {
+    await view(other, base(), place);
+    await other.getByRole('button', { name }).first().click();
+    assert.deepEqual(
+      await other.getByRole('dialog').getByLabel('Virtual host').locator('option').allTextContents(),
+      ['own'],
+      place,
+    );
+    if (place !== 'links') await other.keyboard.press('Escape');
+  }
+  // With its default URIs, a shovel stays within its own virtual host.
+  await other.getByRole('dialog').getByLabel('Name', { exact: true }).fill('local');
+  await other.getByLabel('Source queue').fill('jobs');
+  await other.getByLabel('Destination queue').fill('done');
+  await other.keyboard.press('Enter');
+  await other.getByText('Shovel local added').waitFor();
+  await until('the shovel declares its destination', () => cluster.api('GET', 'queues/own/done').catch(() => null));
+  await cluster.api('DELETE', 'parameters/shovel/own/local');
+
+  assert.deepEqual(refused, []);
+  assert.deepEqual(
+    requested.filter((path) => path.startsWith('/api/local/')),
+    [],
+  );
+  assert.deepEqual(other.wrong, []);
+  await other.context().close();
+});
+
+test('a standby site shows its active site and its lag', async (t) => {
   const standby = await Cluster.start(process.env.WARREN);
   t.after(() => standby.stop());
   await standby.api('PUT', 'standby', { nodes: [base()], username: 'guest', password: 'guest' });
@@ -248,25 +392,28 @@ test('a standby site says whom it follows', async (t) => {
   const other = await open(browser);
   await login(other, standby.nodes[0].http);
   await other.getByText('This site is the standby of warren').waitFor();
-  await other.getByText('is 0 messages behind.').waitFor();
+  await other.getByText('Replication lag: 0 messages.').waitFor();
   await other.context().close();
 });
 
-test('a drill is started, watched and read, also when it takes the page’s node', async () => {
+test('a drill runs from the page, even if it kills the page’s node', async () => {
   await view(page, base(), 'drills');
   const row = page.getByRole('row').filter({ hasText: /^kill-all/ });
   await row.getByRole('button', { name: 'Start…' }).click();
-  await dialog().getByText('kill -9 the leader and the first mirror and the second mirror').waitFor();
-  await dialog().getByRole('button', { name: 'Start it' }).click();
-  await page.getByRole('heading', { name: 'It is running…' }).waitFor();
-  await page.getByRole('heading', { name: 'Passed: nothing was lost' }).waitFor({ timeout: 180000 });
-  assert.ok((await page.locator('warren-chart .mark').count()) >= 2, 'the chart shows what was done');
+  const { steps } = (await cluster.api('GET', 'drills')).drills.find(({ drill }) => drill === 'kill-all');
+  assert.ok(steps.length > 0);
+  await dialog().waitFor();
+  assert.deepEqual(await dialog().getByRole('listitem').allTextContents(), steps);
+  await dialog().getByRole('button', { name: 'Start drill' }).click();
+  await page.getByRole('heading', { name: 'Running…' }).waitFor();
+  await page.getByRole('heading', { name: 'Passed: no messages lost' }).waitFor({ timeout: 180000 });
+  assert.ok((await page.locator('warren-chart .mark').count()) >= 2, 'the chart marks the faults');
   const [run] = (await cluster.api('GET', 'drills')).runs;
   assert.deepEqual([run.drill, run.state], ['kill-all', 'passed']);
   await cluster.look();
 });
 
-test('names and messages are text wherever they come', async () => {
+test('names and messages are never interpreted as markup', async () => {
   const name = encodeURIComponent(HOSTILE);
   await cluster.api('PUT', `vhosts/${name}`, { description: HOSTILE });
   for (const vhost of ['%2F', name]) {
@@ -320,23 +467,23 @@ test('names and messages are text wherever they come', async () => {
     if (!/^(conn|chan|cons|time|noth)/.test(place))
       assert.ok((await page.locator('#page').innerText()).includes(HOSTILE), `${place} shows the name`);
   }
-  // Its queue is traced.
+  // The policy enables tracing for the queue.
   await view(page, base(), `message?id=${name}`);
-  await page.getByRole('listitem').getByText('kept').waitFor();
+  await page.getByRole('listitem').getByText('stored').waitFor();
   await view(page, base(), `queue/%2F/${name}`);
   await button('Get messages…').click();
-  await dialog().getByRole('button', { name: 'Get' }).click();
+  await dialog().getByRole('button', { name: 'Get messages' }).click();
   await dialog().locator('pre').getByText(HOSTILE).waitFor();
   await page.keyboard.press('Escape');
   await button('Delete…').click();
-  await dialog().getByText(`Delete ${HOSTILE}?`).waitFor();
+  await dialog().getByText(`Delete queue ${HOSTILE}?`).waitFor();
   await page.keyboard.press('Escape');
   assert.deepEqual(page.wrong, []);
   const made = ['parameters/shovel/%2F', 'queues/%2F', 'exchanges/%2F', 'policies/%2F', 'vhosts', 'users'];
   for (const where of made) await cluster.api('DELETE', `${where}/${name}`);
 });
 
-test('many queues are searched, sorted and paged by the node', async () => {
+test('many queues are filtered, sorted and paginated by the server', async () => {
   const queues = Array.from({ length: 2000 }, (_, nth) => ({
     name: `${['mail', 'billing', 'images'][nth % 3]}.${String(nth).padStart(4, '0')}`,
     vhost: '/',
@@ -356,19 +503,19 @@ test('many queues are searched, sorted and paged by the node', async () => {
   page.on('response', async (response) => asked.push((await response.body().catch(() => '')).length));
   await view(page, base(), 'queues?page=3');
   await page.getByText(/^101–150 of/).waitFor();
-  assert.ok(Math.max(...asked) < 100000, `only what is on the screen is asked for: ${asked}`);
+  assert.ok(Math.max(...asked) < 100000, `only the visible page is requested: ${asked}`);
   page.removeAllListeners('response');
 });
 
-test('the first view is small and soon there', async () => {
+test('the first view loads less than 300 KB', async () => {
   const other = await open(browser);
   await login(other, base());
   await other.locator('.tile b').first().waitFor();
   const session = await other.context().newCDPSession(other);
   await session.send('Network.enable');
   await session.send('Network.clearBrowserCache');
-  let octets = 0;
-  session.on('Network.loadingFinished', ({ encodedDataLength }) => (octets += encodedDataLength));
+  let bytes = 0;
+  session.on('Network.loadingFinished', ({ encodedDataLength }) => (bytes += encodedDataLength));
   await other.addInitScript(() => {
     const look = () =>
       document.querySelector('.tile b') ? (globalThis.shown = performance.now()) : requestAnimationFrame(look);
@@ -378,12 +525,12 @@ test('the first view is small and soon there', async () => {
   await other.waitForFunction(() => globalThis.shown);
   await settled(other);
   const shown = await other.evaluate(() => globalThis.shown);
-  process.stdout.write(`first view: ${Math.round(octets / 1000)} KB, numbers after ${Math.round(shown)} ms\n`);
-  assert.ok(octets < 300000);
+  process.stdout.write(`first view: ${Math.round(bytes / 1000)} KB, numbers after ${Math.round(shown)} ms\n`);
+  assert.ok(bytes < 300000);
   await other.context().close();
 });
 
-test('nobody asks while nobody looks', async () => {
+test('a hidden tab sends no requests', async () => {
   await view(page, base(), '');
   let asked = 0;
   const count = () => (asked += 1);
@@ -392,22 +539,22 @@ test('nobody asks while nobody looks', async () => {
     document.dispatchEvent(new Event('visibilitychange'));
   });
   page.on('request', count);
-  // Longer than the page waits between two times that it asks.
+  // Longer than the refresh interval.
   await page.evaluate(() => new Promise((resolve) => setTimeout(resolve, 11000)));
   assert.equal(asked, 0);
   await page.evaluate(() => {
     delete (/** @type {any} */ (document).hidden);
     document.dispatchEvent(new Event('visibilitychange'));
   });
-  await until('it goes on at once', () => asked > 0, 5);
+  await until('polling resumes immediately', () => asked > 0, 5);
   page.off('request', count);
 });
 
-const folder = process.env.PICTURES;
-/** Pictures as WebP, which the browser makes: a tenth of the size. */
-async function keep(page, name) {
-  if (!folder) return;
-  await mkdir(folder, { recursive: true });
+const screenshots = process.env.PICTURES;
+/** Saves a screenshot. The browser converts it to WebP, which is a tenth of the size of PNG. */
+async function screenshot(page, name) {
+  if (!screenshots) return;
+  await mkdir(screenshots, { recursive: true });
   const png = (await page.screenshot()).toString('base64');
   const blank = await page.context().newPage();
   const webp = await blank.evaluate(async (source) => {
@@ -417,12 +564,12 @@ async function keep(page, name) {
     return canvas.toDataURL('image/webp', 0.85).split(',')[1];
   }, png);
   await blank.close();
-  await writeFile(`${folder}/${name}.webp`, Buffer.from(webp, 'base64'));
+  await writeFile(`${screenshots}/${name}.webp`, Buffer.from(webp, 'base64'));
 }
 
-test('every view is there for keyboards, screen readers and phones, in both colours', async () => {
+test('every view is accessible, fits a phone and has correct plurals, in both themes', async () => {
   cluster.busy('orders', { queues: 4, consumers: 4, rate: 600 });
-  // One of these has no consumer.
+  // One of these queues has no consumer.
   cluster.busy('invoices', { queues: 2, consumers: 1, rate: 40 });
   const places = [
     '',
@@ -461,7 +608,8 @@ test('every view is there for keyboards, screen readers and phones, in both colo
     await settled(other);
     for (const place of places) {
       await view(other, base(), place);
-      assert.deepEqual(await barriers(other), [], `${place || 'overview'}, ${colorScheme}, ${width}`);
+      assert.deepEqual(await accessibilityViolations(other), [], `${place || 'overview'}, ${colorScheme}, ${width}`);
+      assert.deepEqual(await wrongPlurals(other), [], place || 'overview');
       const wide = await other.evaluate(
         () => document.documentElement.scrollWidth - document.documentElement.clientWidth,
       );
@@ -472,8 +620,8 @@ test('every view is there for keyboards, screen readers and phones, in both colo
   }
 });
 
-test('pictures for the documentation', { skip: !folder && 'PICTURES= names no folder' }, async () => {
-  // Enough for the charts to have something to show.
+test('screenshots for the documentation', { skip: !screenshots && 'PICTURES is not set' }, async () => {
+  // Wait until the charts have enough history.
   await until(
     'two minutes of samples',
     async () => {
@@ -493,21 +641,21 @@ test('pictures for the documentation', { skip: !folder && 'PICTURES= names no fo
       ['cluster', 'cluster'],
     ]) {
       await view(other, base(), place);
-      await keep(other, `${name}-${colorScheme}`);
+      await screenshot(other, `${name}-${colorScheme}`);
     }
     await other.context().close();
   }
 });
 
-test('the page goes on with another node when its own is gone, and ends with the session', async () => {
-  // By a name that the nodes do not know of themselves.
+test('the page fails over to another node, and logout ends the session on all nodes', async () => {
+  // Use a host name that the nodes do not advertise.
   const [from, ...to] = cluster.nodes.map((node) => node.http.replace('127.0.0.1', 'localhost'));
   await login(page, from);
   await settled(page);
   await view(page, from, 'queues');
   cluster.kill(0);
   await until('the page is at another node', () => to.some((http) => page.url().startsWith(http)));
-  await page.getByText('node-1 does not answer. You are on').waitFor();
+  await page.getByText('node-1 is not responding. Switched to').waitFor();
   await page.getByRole('heading', { name: 'Queues' }).waitFor();
   await settled(page);
   const [cookie] = await page.context().cookies(page.url());
@@ -516,7 +664,7 @@ test('the page goes on with another node when its own is gone, and ends with the
   assert.equal(await status(cluster.nodes[2]), 200);
   await button('Log out').click();
   await page.getByLabel('Password').waitFor();
-  // The old cookie is worth nothing at any node.
+  // Every node rejects the old cookie.
   for (const node of cluster.nodes.slice(1))
     await until(`${node.node} knows it`, async () => (await status(node)) === 401, 5);
   assert.deepEqual(page.wrong, []);

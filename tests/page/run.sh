@@ -1,13 +1,13 @@
 #!/bin/bash
-# Checks the source of the management page, and tests it in a browser against three
-# nodes of the given program. PICTURES=FOLDER keeps pictures of the main views there;
-# PAGE=FOLDER takes the page from there and not from the program.
+# Lints the management page and tests it in a browser against a three-node cluster.
+# PICTURES=DIRECTORY saves screenshots of the main views.
+# PAGE=DIRECTORY serves the page from disk instead of from the binary.
 # Usage: run.sh WARREN
 set -euo pipefail
 WARREN=$(realpath "$1")
 export WARREN
 cd "$(dirname "$0")"
-# Nothing of it runs a program when it is installed.
+# None of the dependencies needs an install script.
 [[ node_modules/.package-lock.json -nt package-lock.json ]] || npm ci --silent --ignore-scripts --no-audit --no-fund
 bin=$PWD/node_modules/.bin
 "$bin/tsc" --project .

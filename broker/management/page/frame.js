@@ -1,4 +1,4 @@
-// What is around every view: the menu, the virtual host, whether all is well, and who is logged in.
+// The frame around every view: navigation, virtual host selector, health indicator and current user.
 
 import { ask } from './lib/api.js';
 import { run, say } from './lib/dialog.js';
@@ -15,20 +15,20 @@ import { know, left } from './others.js';
 let seen = null;
 let seenAt = 0;
 
-/** @typedef {[name: string, first: string, also: string[], isAllowed?: boolean]} Item its views begin with these */
+/** @typedef {[name: string, first: string, also: string[], isAllowed?: boolean]} Item a menu entry and its routes */
 
 /** @returns {[string, Item[]][]} */
 const menu = () => [
   ['', [['Overview', '', []]]],
   [
-    'Messages',
+    'Messaging',
     [
       ['Queues', 'queues', ['queue']],
       ['Exchanges', 'exchanges', ['exchange']],
       ['Connections', 'connections', ['connection']],
       ['Channels', 'channels', ['channel']],
       ['Consumers', 'consumers', []],
-      ['Find a message', 'message', []],
+      ['Message trace', 'message', []],
     ],
   ],
   [
@@ -41,7 +41,7 @@ const menu = () => [
     ],
   ],
   [
-    'Rules',
+    'Admin',
     [
       ['Policies', 'policies', []],
       ['Virtual hosts', 'vhosts', ['vhost'], may.watch()],
@@ -51,8 +51,8 @@ const menu = () => [
   ],
 ];
 
-const THEMES = { auto: 'As the system', light: 'Light', dark: 'Dark' };
-const PACES = { 1: 'Live', 6: 'Now and then', 0: 'When I ask (r)' };
+const THEMES = { auto: 'System', light: 'Light', dark: 'Dark' };
+const PACES = { 1: 'Live', 6: 'Slow', 0: 'Manual (r)' };
 
 /** @param {string} theme */
 function paint(theme) {
@@ -61,16 +61,16 @@ function paint(theme) {
 }
 document.documentElement.dataset.theme = remembered('theme', 'auto');
 
-/** How the cluster is, in one word, on every view. */
+/** The health indicator shown on every view. */
 function state() {
   if (!seen) return h('a', { class: 'state', href: '#/' }, '…');
   const worst = seen.findings.find((finding) => finding.level !== 'note');
-  const grave = seen.findings.filter((finding) => finding.level !== 'note').length;
+  const problems = seen.findings.filter((finding) => finding.level !== 'note').length;
   return h(
     'a',
     { class: `state ${worst?.level ?? 'well'}`, href: '#/' },
     h('i', { 'aria-hidden': 'true' }),
-    worst ? `${count(grave, 'thing')} to look at` : 'All is well',
+    worst ? count(problems, 'problem') : 'Cluster healthy',
   );
 }
 
@@ -110,7 +110,7 @@ export function frame(page, place) {
       await ask('DELETE', 'login');
       remember('who', null);
       location.reload();
-    }, 'You are logged out.');
+    }, 'Logged out');
   show(
     page,
     h(
@@ -123,7 +123,7 @@ export function frame(page, place) {
           /** @type {HTMLElement | null} */ (document.querySelector('main h1'))?.focus();
         },
       },
-      'To the content',
+      'Skip to content',
     ),
     h(
       'header',
@@ -153,7 +153,7 @@ export function frame(page, place) {
       ),
       h(
         'nav',
-        { 'aria-label': 'Views', onclick: close },
+        { 'aria-label': 'Main navigation', onclick: close },
         menu().map(([title, items]) => h('div', null, title && h('h2', null, title), h('ul', null, items.map(item)))),
       ),
       h(
@@ -162,7 +162,7 @@ export function frame(page, place) {
         h(
           'label',
           null,
-          h('span', null, 'Colours'),
+          h('span', null, 'Theme'),
           h(
             'select',
             { value: remembered('theme', 'auto'), onchange: (/** @type {any} */ event) => paint(event.target.value) },
@@ -172,7 +172,7 @@ export function frame(page, place) {
         h(
           'label',
           null,
-          h('span', null, 'Numbers'),
+          h('span', null, 'Refresh'),
           h(
             'select',
             {
@@ -194,19 +194,19 @@ export function frame(page, place) {
       state(),
       h('span', { class: 'fill' }),
       vhost,
-      h('span', { class: 'me', title: `${who.tags.join(', ')}; answered by ${who.node}` }, who.name),
+      h('span', { class: 'me', title: `Tags: ${who.tags.join(', ')}. Connected to ${who.node}.` }, who.name),
       h('button', { class: 'quiet', onclick: logOut }, 'Log out'),
     ),
     h('div', { id: 'away', class: 'away', role: 'alert', 'data-own': 'away' }),
     h('main', { id: 'main', 'data-own': 'main' }),
   );
   const from = left(place.query);
-  if (from) say(`${from} does not answer. You are on ${who.node || 'another node'} now.`);
+  if (from) say(`${from} is not responding. Switched to ${who.node || 'another node'}.`);
 }
 
 const again = () => health.look().catch(() => {});
 
-/** Looks whether all is well, unless a view has done so. */
+/** Checks the cluster's health, unless a view already has. */
 export const look = () => seen ?? again();
 
 window.addEventListener('health', (event) => {
@@ -217,7 +217,7 @@ window.addEventListener('health', (event) => {
   const name = document.querySelector('.brand small');
   if (name) name.textContent = seen?.view.cluster;
 });
-// The overview looks by itself, more often.
+// The overview runs its own, more frequent checks.
 setInterval(() => {
   if (!document.hidden && who.name && pace() && Date.now() - seenAt > 9000 * pace()) again();
 }, 5000);

@@ -1,12 +1,12 @@
-// Starts the page: login, then the frame, then the view that the address names. One view is asked
-// for at a time, and again every few seconds while somebody can see it.
+// Entry point: handles login, renders the frame and loads the view that the URL names. The current
+// view is refreshed every few seconds while the browser tab is visible.
 
 import { Failure, ask, connection, get, or } from './lib/api.js';
 import { ask as dialog, reason } from './lib/dialog.js';
 import { ICON, h, show } from './lib/dom.js';
 import { facts } from './lib/list.js';
 import { here, pace, remember, remembered, to } from './lib/place.js';
-import { choose, who } from './lib/who.js';
+import { checkPermissions, choose, forgetPermissions, may, who } from './lib/who.js';
 import { frame, look } from './frame.js';
 import { guard } from './others.js';
 
@@ -14,12 +14,12 @@ import { guard } from './others.js';
 /**
  * @typedef {object} View
  * @property {string} title
- * @property {(tell: (part: any) => void) => Promise<any>} load while a view opens, it may tell what is there already
+ * @property {(render: (part: any) => void) => Promise<any>} load may report partial data while the view opens
  * @property {(data: any) => Child} show
- * @property {number} [every] seconds until it is asked for again
+ * @property {number} [every] refresh interval in seconds
  */
 
-/** The first part of an address, and the file of its view. @type {Record<string, string>} */
+/** The view module for the first segment of each route. @type {Record<string, string>} */
 const VIEWS = {
   '': 'overview',
   queues: 'queues',
@@ -54,7 +54,7 @@ let turn = 0;
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let next;
 
-/** Asks for the view's data and shows it. */
+/** Loads and renders the data of the current view. */
 async function refresh() {
   clearTimeout(next);
   const mine = (turn += 1);
@@ -64,16 +64,18 @@ async function refresh() {
   main.setAttribute('aria-busy', 'true');
   const began = Date.now();
   const isNew = main.querySelector('.loading') !== null;
-  const tell = (/** @type {any} */ data) => {
+  const render = (/** @type {any} */ data) => {
     if (mine === turn) show(main, h('h1', { tabindex: -1 }, now.title), now.show(data));
   };
   try {
-    const data = await now.load((part) => isNew && tell(part));
+    const [route = '', vhost] = here().parts;
+    await checkPermissions(['queue', 'exchange'].includes(route) ? vhost : undefined);
+    const data = await now.load((part) => isNew && render(part));
     if (mine !== turn) return;
-    tell(data);
+    render(data);
   } catch (error) {
     if (mine !== turn) return;
-    // What was there stays when the node does not answer: the frame says so.
+    // Keep stale data while the node is unreachable. The frame shows a banner.
     if (!(error instanceof Failure && error.status === 0 && main.childElementCount > 1)) {
       show(
         main,
@@ -82,23 +84,23 @@ async function refresh() {
           'div',
           { class: 'empty' },
           h('p', null, `${reason(error)}`),
-          h('p', null, h('a', { href: '#/' }, 'To the overview')),
+          h('p', null, h('a', { href: '#/' }, 'Go to the overview')),
         ),
       );
     }
   }
   main.setAttribute('aria-busy', 'false');
-  // What takes the nodes long is asked for less often.
+  // Slow requests are repeated less often, to limit the load on the cluster.
   if (pace()) next = setTimeout(refresh, Math.max((now.every ?? EVERY) * 1000 * pace(), (Date.now() - began) * 8));
 }
 
 let last = '';
 
-/** @param {any} [me] who opens it, if that was not known */
+/** @param {any} [me] the user, if not known yet */
 async function open(me) {
   if (me) Object.assign(who, me);
   if (!who.name) return;
-  // What the last view has asked for is not wanted any more.
+  // Discard pending responses for the previous view.
   turn += 1;
   const place = here();
   const file = VIEWS[place.parts[0] ?? ''];
@@ -122,7 +124,7 @@ async function open(me) {
 }
 
 async function start() {
-  // Whoever was here last is most likely here again, so their view need not wait for the answer.
+  // The user is probably the same as last time, so the view loads in parallel with `whoami`.
   const known = remembered('who', null);
   const opened = known && open(known);
   let me;
@@ -131,11 +133,9 @@ async function start() {
   } catch (error) {
     const status = error instanceof Failure ? error.status : 0;
     if (status !== 401) {
-      // The node starts, or is away: the page waits with it.
+      // The node is starting or unreachable: keep retrying.
       if (!known) {
-        page.replaceChildren(
-          h('main', { class: 'login' }, h('p', { role: 'status' }, `${reason(error)}. Trying again…`)),
-        );
+        page.replaceChildren(h('main', { class: 'login' }, h('p', { role: 'status' }, `${reason(error)}. Retrying…`)));
       }
       setTimeout(start, 1000);
     } else if (!known) {
@@ -155,17 +155,21 @@ async function start() {
   who.vhosts = vhosts.map((/** @type {any} */ vhost) => vhost.name);
   if (who.vhost && !who.vhosts.includes(who.vhost)) choose('');
   frame(page, here());
+  // The actions offered to other users depend on their virtual hosts.
+  if (!may.administrate()) await refresh();
 }
 
-/** @param {string} says */
-function login(says) {
+/** @param {string} message */
+function login(message) {
   remember('who', null);
   who.name = '';
+  who.vhosts = [];
+  forgetPermissions();
   view = null;
   last = '';
   clearTimeout(next);
   document.title = 'Log in · Warren';
-  const wrong = h('p', { class: 'wrong', role: 'alert' }, says);
+  const wrong = h('p', { class: 'wrong', role: 'alert' }, message);
   const user = h('input', {
     name: 'username',
     autocomplete: 'username',
@@ -189,7 +193,7 @@ function login(says) {
       await start();
     } catch (error) {
       const isWrong = error instanceof Failure && error.message === 'Login failed';
-      wrong.textContent = isWrong ? 'No such user, or another password.' : reason(error);
+      wrong.textContent = isWrong ? 'Incorrect username or password.' : reason(error);
       password.select();
     }
   };
@@ -202,7 +206,7 @@ function login(says) {
         { onsubmit: submit },
         h('img', { src: ICON, alt: '', width: 48, height: 48 }),
         h('h1', null, 'Warren'),
-        h('label', { for: 'username' }, 'User'),
+        h('label', { for: 'username' }, 'Username'),
         user,
         h('label', { for: 'password' }, 'Password'),
         password,
@@ -215,31 +219,32 @@ function login(says) {
 }
 
 connection.addEventListener('signed-out', () => {
-  if (who.name) login('Your session has ended. Please log in again.');
+  if (who.name) login('Your session has expired. Log in again.');
 });
 guard();
 window.addEventListener('hashchange', () => open());
-// A menu closes when one goes on with something else.
+// A click outside a menu closes it.
 document.addEventListener('click', ({ target }) => {
   for (const menu of document.querySelectorAll('details.menu[open]')) {
     if (!menu.contains(/** @type {Node} */ (target))) menu.removeAttribute('open');
   }
 });
-// Something was changed from the page: show it at once.
+// Show the result of an action immediately.
 window.addEventListener('changed', refresh);
 document.addEventListener('visibilitychange', refresh);
 
-/** Where the letter after `g` leads. @type {Record<string, string>} */
+/** The route and title for each key that can follow `g`. @type {Record<string, [string, string, (() => boolean)?]>} */
 const KEYS = {
-  o: '',
-  q: 'queues',
-  e: 'exchanges',
-  c: 'connections',
-  n: 'cluster',
-  t: 'timeline',
-  p: 'policies',
-  u: 'users',
+  o: ['', 'Overview'],
+  q: ['queues', 'Queues'],
+  e: ['exchanges', 'Exchanges'],
+  c: ['connections', 'Connections'],
+  n: ['cluster', 'Nodes'],
+  t: ['timeline', 'Timeline', may.watch],
+  p: ['policies', 'Policies'],
+  u: ['users', 'Users', may.administrate],
 };
+const shortcuts = () => Object.entries(KEYS).filter(([, [, , isAllowed]]) => isAllowed?.() ?? true);
 let went = 0;
 document.addEventListener('keydown', (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
@@ -253,6 +258,7 @@ document.addEventListener('keydown', (event) => {
     return;
   if (event.key === 'Escape') document.querySelector('details.menu[open]')?.removeAttribute('open');
   const search = document.getElementById('search');
+  const route = shortcuts().find(([key]) => key === event.key)?.[1][0];
   if (event.key === '/' && search) {
     event.preventDefault();
     search.focus();
@@ -260,18 +266,18 @@ document.addEventListener('keydown', (event) => {
     went = Date.now();
   } else if (event.key === 'r') {
     refresh();
-  } else if (Date.now() - went < 1500 && event.key in KEYS) {
+  } else if (Date.now() - went < 1500 && route !== undefined) {
     went = 0;
-    location.hash = to([KEYS[event.key] ?? ''].filter(Boolean));
+    location.hash = to([route].filter(Boolean));
   } else if (event.key === '?') {
     const rows = [
-      ['/', 'search'],
-      ['Escape', 'close a dialog'],
-      ['r', 'ask the node again'],
-      ...Object.entries(KEYS).map(([key, where]) => [`g ${key}`, where || 'overview']),
+      ['/', 'Search'],
+      ['Escape', 'Close dialog'],
+      ['r', 'Refresh'],
+      ...shortcuts().map(([key, [, title]]) => [`g ${key}`, title]),
     ];
     dialog({
-      title: 'Keys',
+      title: 'Keyboard shortcuts',
       about: facts(...rows.map(([key, what]) => /** @type {[string, Child]} */ ([what, h('kbd', null, key)]))),
     });
   }

@@ -1,5 +1,5 @@
-// What the page does while its node does not answer: it says so, and goes on with another node
-// that the browser can reach.
+// Failover of the page: while its node is unreachable, the page shows a banner and switches to another
+// node that the browser can reach.
 
 import { connection } from './lib/api.js';
 import { h, show } from './lib/dom.js';
@@ -15,8 +15,8 @@ let others = [];
 let looking;
 
 /**
- * Remembers the nodes for when this one is gone. Nodes on one machine are reached by the name that
- * the browser uses, for which the session is valid.
+ * Records the other nodes as failover targets. Nodes on the same machine are addressed by the
+ * browser's current host name, because the session cookie is valid only for that name.
  * @param {any} view
  */
 export function know(view) {
@@ -35,7 +35,7 @@ export function know(view) {
     });
 }
 
-/** Whether the browser reaches a node. The answer itself is not for this page to read. @param {Other} other */
+/** Whether the browser can reach a node. The response is opaque (`no-cors`). @param {Other} other */
 const reaches = (other) =>
   fetch(`${other.url}health/live`, { mode: 'no-cors', signal: AbortSignal.timeout(2000) }).then(
     () => true,
@@ -48,7 +48,7 @@ async function look(since, why) {
   if (!box) return;
   const name = who.node || 'The node';
   const found = (await Promise.all(others.map(async (other) => ((await reaches(other)) ? [other] : [])))).flat();
-  // A restart takes a moment: whoever comes back within it is not left.
+  // Give the node a moment to restart before switching.
   const another = found.find((other) => other.same);
   if (another && Date.now() - since > 1500) {
     location.replace(another.url + changed({ left: name }));
@@ -56,9 +56,9 @@ async function look(since, why) {
   }
   show(
     box,
-    h('b', null, why ?? `${name} does not answer.`),
-    ` What you see is from ${clock(since)}. Trying again… `,
-    found.map((other) => [h('a', { href: other.url + location.hash }, `Go on with ${other.name}`), ' ']),
+    h('b', null, why ?? `${name} is not responding.`),
+    ` Showing data from ${clock(since)}. Retrying… `,
+    found.map((other) => [h('a', { href: other.url + location.hash }, `Switch to ${other.name}`), ' ']),
   );
   looking = setTimeout(() => {
     window.dispatchEvent(new Event('changed'));
@@ -78,7 +78,7 @@ export function guard() {
   });
 }
 
-/** The node that the page has left for this one, said once. @param {URLSearchParams} query */
+/** The node that the page switched away from. Returned only once. @param {URLSearchParams} query */
 export function left(query) {
   const node = query.get('left');
   if (node) history.replaceState(null, '', changed({ left: null }));

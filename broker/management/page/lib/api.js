@@ -1,6 +1,6 @@
-// The one way to ask the node. Paths are relative, so that the page works below any prefix.
+// The client of the HTTP API. Paths are relative, so the page works under any path prefix.
 
-/** Why a request failed. `status` is 0 if the node did not answer. */
+/** A failed request. `status` is 0 if the node did not respond. */
 export class Failure extends Error {
   /**
    * @param {number} status
@@ -12,30 +12,33 @@ export class Failure extends Error {
   }
 }
 
-/** Told of `signed-out`, when the session has ended, and of `away` and `back` of the node. */
+/** Emits `signed-out` when the session ends, and `away` and `back` when the node's availability changes. */
 export const connection = new EventTarget();
 
 let isAway = false;
 
 /** @param {boolean} away @param {string} [reason] */
-function says(away, reason) {
+function setAway(away, reason) {
   if (away || isAway) connection.dispatchEvent(new CustomEvent(away ? 'away' : 'back', { detail: reason }));
   isAway = away;
 }
 
 /**
- * A path whose variable parts are encoded: path`queues/${vhost}/${name}`.
+ * Template tag that URL-encodes the variable parts of a path: path`queues/${vhost}/${name}`.
  * @param {TemplateStringsArray} texts
  * @param {...string} parts
  */
 export const path = (texts, ...parts) =>
   texts.reduce((whole, text, nth) => whole + encodeURIComponent(parts[nth - 1] ?? '') + text);
 
+/** The AMQP URI of a virtual host in this cluster. @param {string} vhost */
+export const localUri = (vhost) => path`amqp:///${vhost}`;
+
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
 
 /**
  * @param {string} method
- * @param {string} where below `api/`
+ * @param {string} where relative to `api/`
  * @param {{query?: Query, body?: any, headers?: Record<string, string>, signal?: AbortSignal}} [more]
  * @returns {Promise<any>}
  */
@@ -59,22 +62,22 @@ export async function ask(method, where, { query = {}, body, headers = {}, signa
     });
   } catch (error) {
     if (signal?.aborted) throw error;
-    says(true);
-    throw new Failure(0, 'the node does not answer');
+    setAway(true);
+    throw new Failure(0, 'The node is not responding');
   }
   const text = await answer.text();
-  const told = parsed(text);
-  // A node that starts, or a proxy before one that is gone.
+  const result = parsed(text);
+  // The node is starting, or a proxy cannot reach it.
   const away =
     answer.status === 502 ||
     answer.status === 504 ||
-    (answer.status === 503 && / is starting| until it can read|^no user is known here yet/.test(told?.reason));
-  says(away, told?.reason);
-  if (answer.ok) return told;
+    (answer.status === 503 && / is starting| until it can read|^no user is known here yet/.test(result?.reason));
+  setAway(away, result?.reason);
+  if (answer.ok) return result;
   if (answer.status === 401 && answer.headers.has('www-authenticate') && where !== 'login') {
     connection.dispatchEvent(new Event('signed-out'));
   }
-  const reason = told?.detail ?? told?.reason ?? `the node answered ${answer.status}`;
+  const reason = result?.detail ?? result?.reason ?? `The request failed with HTTP status ${answer.status}`;
   throw new Failure(answer.status, String(reason).replace(/^Validation failed\s+/, ''));
 }
 
@@ -95,7 +98,7 @@ function parsed(text) {
 export const get = (where, query, signal) => ask('GET', where, { query: query ?? {}, ...(signal && { signal }) });
 
 /**
- * What somebody may not see counts as empty.
+ * Returns a fallback if the resource does not exist or the user is not authorized to read it.
  * @param {Promise<any>} answer
  * @param {any} otherwise
  */

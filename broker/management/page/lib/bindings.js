@@ -1,10 +1,11 @@
-// Bindings of queues and exchanges, and how one makes and takes them away.
+// The bindings table of queues and exchanges, and the dialogs to add and remove a binding.
 
 import { ask, path } from './api.js';
 import * as dialog from './dialog.js';
 import { h } from './dom.js';
 import { table } from './list.js';
 import { to } from './place.js';
+import { may } from './who.js';
 
 /** @param {any} given */
 export const shownArguments = (given) => {
@@ -19,28 +20,28 @@ const pathOf = (row) =>
 /** @param {any} row */
 function unbind(row) {
   dialog.ask({
-    title: 'Unbind?',
+    title: 'Remove this binding?',
     about: h(
       'p',
       null,
-      'Messages of ',
+      'Messages published to ',
       h('b', null, row.source),
-      ' with the key ',
+      ' with the routing key ',
       h('b', null, row.routing_key || '(empty)'),
-      ' no longer come to ',
+      ' will no longer be routed to ',
       h('b', null, row.destination),
-      '. What is there stays.',
+      '. Messages that are already queued are not affected.',
     ),
     verb: 'Unbind',
     danger: true,
-    done: () => 'The binding is gone',
+    done: () => 'Binding removed',
     act: () => ask('DELETE', `${pathOf(row)}/${encodeURIComponent(row.properties_key)}`),
   });
 }
 
 /**
  * @param {any[]} rows
- * @param {'source' | 'destination'} end the end that is shown
+ * @param {'source' | 'destination'} end the side of the binding to show
  * @param {string} empty
  */
 export function bindings(rows, end, empty) {
@@ -50,9 +51,9 @@ export function bindings(rows, end, empty) {
       : h('a', { href: to(['queue', row.vhost, row[end]]) }, row[end]);
   const real = rows.filter((row) => row.source);
   return table(
-    end === 'source' ? 'Bindings to it' : 'Bindings out of it',
+    end === 'source' ? 'Incoming bindings' : 'Outgoing bindings',
     [
-      { name: end === 'source' ? 'From exchange' : 'To', small: true, show: link },
+      { name: end === 'source' ? 'Source' : 'Destination', small: true, show: link },
       { name: 'Routing key', small: true, show: (row) => h('code', null, row.routing_key) },
       { name: 'Arguments', show: (row) => shownArguments(row.arguments) },
       {
@@ -60,6 +61,7 @@ export function bindings(rows, end, empty) {
         small: true,
         number: true,
         show: (row) =>
+          may.use(row.vhost) &&
           h(
             'button',
             { class: 'quiet', 'aria-label': `Unbind ${row[end]} ${row.routing_key}`, onclick: () => unbind(row) },
@@ -74,28 +76,37 @@ export function bindings(rows, end, empty) {
 
 /**
  * @param {string} vhost
- * @param {{source?: string, destination?: string}} known the end that one looks at
- * @param {string[]} others names for the other end
+ * @param {{source?: string, destination?: string}} known the side that the current view shows
+ * @param {string[]} others suggestions for the other side
  */
 export const bind = (vhost, { source, destination }, others) =>
   dialog.ask({
-    title: destination ? `Bind ${destination} to an exchange` : `Bind something to ${source}`,
+    title: destination ? `Add binding to ${destination}` : `Add binding from ${source}`,
     fields: [
-      { name: 'other', label: destination ? 'Exchange' : 'Queue or exchange', required: true, options: others },
+      { name: 'other', label: destination ? 'Source exchange' : 'Destination', required: true, options: others },
       !destination && {
         name: 'kind',
-        label: 'It is',
+        label: 'Destination type',
         kind: 'select',
         options: [
-          ['q', 'a queue'],
-          ['e', 'an exchange'],
+          ['q', 'Queue'],
+          ['e', 'Exchange'],
         ],
       },
-      { name: 'routing_key', label: 'Routing key', hint: 'Topic exchanges: * is one word, # any number of them.' },
-      { name: 'arguments', label: 'Arguments', kind: 'pairs', options: [['x-match', 'Headers exchanges: all or any']] },
+      {
+        name: 'routing_key',
+        label: 'Routing key',
+        hint: 'For topic exchanges, * matches one word and # matches zero or more words.',
+      },
+      {
+        name: 'arguments',
+        label: 'Arguments',
+        kind: 'pairs',
+        options: [['x-match', 'For headers exchanges: all or any']],
+      },
     ],
     verb: 'Bind',
-    done: () => 'Bound',
+    done: () => 'Binding added',
     act: ({ other, kind = 'q', routing_key, arguments: given }) =>
       ask('POST', path`bindings/${vhost}/e/${source ?? other}/${kind}/${destination ?? other}`, {
         body: { routing_key, arguments: given },

@@ -1,14 +1,14 @@
-// Line charts over time. Samples come from the node, so that a chart is full when it opens.
+// Time series charts. The server keeps the samples, so a chart has its history as soon as it opens.
 
 import { h, s } from './dom.js';
 import { bytes, clock, short } from './format.js';
 
-/** @typedef {[number, number | null]} Point milliseconds since 1970, and the value */
-/** @typedef {{name: string, colour: number, points: Point[], show: (n: number | null) => string}} Line */
-/** @typedef {{at: number, what: string}} Mark a moment with a name, in milliseconds since 1970 */
+/** @typedef {[number, number | null]} Point Unix time in milliseconds, and the value */
+/** @typedef {{name: string, color: number, points: Point[], show: (n: number | null) => string}} Line */
+/** @typedef {{at: number, what: string}} Mark a labeled event, at a Unix time in milliseconds */
 
 /**
- * The samples of a level.
+ * The samples of a gauge.
  * @param {any} details
  * @returns {Point[]}
  */
@@ -16,8 +16,8 @@ export const level = (details) =>
   (details?.samples ?? []).map((/** @type {any} */ one) => [one.timestamp, one.sample]).reverse();
 
 /**
- * The rates a second between the samples of a counter. Where a counter falls, somebody else has
- * begun to count, and nothing is known.
+ * The per-second rates between the samples of a counter. A decrease means that the counter was
+ * reset, so the rate for that interval is unknown.
  * @param {any} details
  * @returns {Point[]}
  */
@@ -35,18 +35,18 @@ const TOP = 8;
 const BOTTOM = 20;
 const LEFT = 48;
 
-/** The next of 1, 2, 5, 10, 20, …, of bytes in the unit that they are shown in. @param {number} most @param {boolean} inBytes */
-function round(most, inBytes) {
-  const unit = inBytes ? 1024 ** Math.floor(Math.log2(most) / 10) : 1;
-  const power = 10 ** Math.floor(Math.log10(most / unit)) * unit;
-  return [1, 2, 2.5, 5, 10].map((step) => step * power).find((step) => step >= most) ?? most;
+/** Rounds an axis maximum up to 1, 2, 2.5 or 5 times a power of ten, in the displayed unit. @param {number} max @param {boolean} inBytes */
+function round(max, inBytes) {
+  const unit = inBytes ? 1024 ** Math.floor(Math.log2(max) / 10) : 1;
+  const power = 10 ** Math.floor(Math.log10(max / unit)) * unit;
+  return [1, 2, 2.5, 5, 10].map((step) => step * power).find((step) => step >= max) ?? max;
 }
 
-/** An element that draws itself in the width that it has. */
+/** A chart element that redraws itself when its width changes. */
 class Chart extends HTMLElement {
   /** @type {{title: string, lines: Line[], marks: Mark[]}} */
   #data = { title: '', lines: [], marks: [] };
-  /** @type {number | null} the moment that one points at */
+  /** @type {number | null} the time under the cursor */
   #at = null;
   #width = 0;
   #seen = new ResizeObserver(([entry]) => {
@@ -85,23 +85,23 @@ class Chart extends HTMLElement {
     const all = lines.flatMap((line) => line.points);
     const times = all.map(([at]) => at);
     const until = all.length ? Math.max(...times) : 1;
-    // A single sample would put all times of the axis in one place.
+    // A minimum range keeps the axis labels distinct when there is only one sample.
     const from = Math.min(...times, until - 5000);
     const inBytes = lines[0]?.show === bytes;
-    const most = round(Math.max(1, ...all.map(([, value]) => value ?? 0)), inBytes);
-    // Marks have their numbers above the lines.
+    const max = round(Math.max(1, ...all.map(([, value]) => value ?? 0)), inBytes);
+    // Leave room above the plot for the numbers of the marks.
     const top = this.#data.marks.length ? 20 : TOP;
     const inner = HEIGHT - top - BOTTOM;
     const x = (/** @type {number} */ at) => LEFT + ((at - from) / Math.max(1, until - from)) * (this.#width - LEFT - 6);
-    const y = (/** @type {number} */ value) => top + inner * (1 - value / most);
+    const y = (/** @type {number} */ value) => top + inner * (1 - value / max);
     const moments = [...new Set(times)].sort((a, b) => a - b);
     const at = this.#at === null ? null : nearest(moments, this.#at);
     const grid = [0, 0.5, 1].map((part) => [
-      s('line', { class: 'grid', x1: LEFT, x2: this.#width - 6, y1: y(most * part), y2: y(most * part) }),
+      s('line', { class: 'grid', x1: LEFT, x2: this.#width - 6, y1: y(max * part), y2: y(max * part) }),
       s(
         'text',
-        { x: LEFT - 8, y: y(most * part) + 4, 'text-anchor': 'end' },
-        inBytes ? bytes(most * part) : short(most * part),
+        { x: LEFT - 8, y: y(max * part) + 4, 'text-anchor': 'end' },
+        inBytes ? bytes(max * part) : short(max * part),
       ),
     ]);
     const marks = this.#width > 420 ? [0, 0.25, 0.5, 0.75, 1] : [0, 0.5, 1];
@@ -138,7 +138,7 @@ class Chart extends HTMLElement {
       },
       grid,
       all.length > 0 && hours,
-      lines.map((line) => s('path', { class: `line c${line.colour}`, d: way(line.points, x, y) })),
+      lines.map((line) => s('path', { class: `line c${line.color}`, d: pathData(line.points, x, y) })),
       this.#data.marks.map((mark, nth) =>
         s(
           'g',
@@ -155,7 +155,7 @@ class Chart extends HTMLElement {
       { class: 'legend' },
       lines.map((line) => {
         const value = at === null ? last(line) : (line.points.find(([moment]) => moment === at)?.[1] ?? null);
-        return h('li', null, h('i', { class: `c${line.colour}` }), line.name, ' ', h('b', null, line.show(value)));
+        return h('li', null, h('i', { class: `c${line.color}` }), line.name, ' ', h('b', null, line.show(value)));
       }),
       h('li', { class: 'when' }, at === null ? '' : clock(at)),
     );
@@ -181,7 +181,7 @@ const nearest = (moments, wanted) =>
  * @param {(at: number) => number} x
  * @param {(value: number) => number} y
  */
-function way(points, x, y) {
+function pathData(points, x, y) {
   let pen = 'M';
   return points
     .map(([at, value]) => {
@@ -201,7 +201,7 @@ customElements.define('warren-chart', Chart);
 /**
  * @param {string} title
  * @param {Line[]} lines
- * @param {Mark[]} [marks] numbered, within the time of the lines
+ * @param {Mark[]} [marks] numbered events within the time range of the lines
  */
 export function chart(title, lines, marks = []) {
   const element = /** @type {Chart} */ (document.createElement('warren-chart'));

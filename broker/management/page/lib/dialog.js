@@ -1,5 +1,5 @@
-// Dialogs with forms, questions before what cannot be taken back, and short messages. A refusal is
-// shown in the dialog that caused it.
+// Form dialogs, confirmations of destructive actions, and toasts. An error is shown in the dialog that
+// caused it.
 
 import { h } from './dom.js';
 
@@ -12,13 +12,13 @@ import { h } from './dom.js';
  * @property {string} [hint]
  * @property {any} [value]
  * @property {boolean} [required]
- * @property {(string | [string, string])[]} [options] of a list; of pairs, the names that are known, with a hint
- * @property {boolean} [code] written in a fixed width
+ * @property {(string | [string, string])[]} [options] the choices of a select, or the suggested keys of pairs with hints
+ * @property {boolean} [code] use a monospace font
  */
 
 let fields = 0;
 
-/** Says shortly that something is done. @param {string} text */
+/** Shows a toast. @param {string} text */
 export function say(text) {
   const box = document.getElementById('says');
   const line = h('p', null, text);
@@ -43,15 +43,15 @@ function input({ name, label, kind = 'text', hint, value, required, options = []
     class: code ? 'code' : null,
     autocomplete: kind === 'password' ? 'new-password' : 'off',
   };
-  const says = hint && h('small', { id: `${id}-hint` }, hint);
+  const help = hint && h('small', { id: `${id}-hint` }, hint);
   if (kind === 'check') {
     const box = h('input', { ...common, type: 'checkbox', checked: Boolean(value) });
     return {
-      element: h('div', { class: 'field' }, h('label', { class: 'check' }, box, label), says),
+      element: h('div', { class: 'field' }, h('label', { class: 'check' }, box, label), help),
       read: () => box.checked,
     };
   }
-  if (kind === 'pairs') return pairs({ name, label, options, value }, id, says);
+  if (kind === 'pairs') return pairs({ name, label, options, value }, id, help);
   /** @type {HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement} */
   const control =
     kind === 'select'
@@ -82,7 +82,7 @@ function input({ name, label, kind = 'text', hint, value, required, options = []
       options.map((option) => h('option', { value: typeof option === 'string' ? option : option[0] })),
     );
   return {
-    element: h('div', { class: 'field' }, h('label', { for: id }, label), control, known, says),
+    element: h('div', { class: 'field' }, h('label', { for: id }, label), control, known, help),
     read: () =>
       control instanceof HTMLInputElement && kind === 'file'
         ? (control.files?.[0] ?? null)
@@ -94,7 +94,7 @@ function input({ name, label, kind = 'text', hint, value, required, options = []
   };
 }
 
-/** A number, `true`, `false`, a list or an object as what it is, else text. @param {string} text */
+/** Parses JSON numbers, booleans, arrays and objects. Anything else stays a string. @param {string} text */
 export function valueOf(text) {
   if (!/^(-?\d+(\.\d+)?|true|false|\[.*\]|\{.*\})$/s.test(text.trim())) return text;
   try {
@@ -105,12 +105,12 @@ export function valueOf(text) {
 }
 
 /**
- * Names with values, of which there may be any number.
+ * An editor for any number of key-value pairs.
  * @param {Field} field
  * @param {string} id
- * @param {Child} says
+ * @param {Child} help
  */
-function pairs({ label, options = [], value = {} }, id, says) {
+function pairs({ label, options = [], value = {} }, id, help) {
   const list = h(
     'datalist',
     { id: `${id}-known` },
@@ -123,8 +123,8 @@ function pairs({ label, options = [], value = {} }, id, says) {
   const add = (/** @type {string} */ key = '', /** @type {any} */ given = '') => {
     const hint = h('small', null, hintOf.get(key) ?? '');
     const name = h('input', {
-      'aria-label': `${label}: name`,
-      placeholder: 'name',
+      'aria-label': `${label}: key`,
+      placeholder: 'key',
       list: `${id}-known`,
       value: key,
       spellcheck: 'false',
@@ -152,7 +152,7 @@ function pairs({ label, options = [], value = {} }, id, says) {
     const found = [...rows.children].map((row) => [...row.querySelectorAll('input')].map((one) => one.value));
     return Object.fromEntries(found.filter(([key]) => key).map(([key, given]) => [key, valueOf(given ?? '')]));
   };
-  return { element: h('fieldset', { class: 'field' }, h('legend', null, label), rows, list, says), read };
+  return { element: h('fieldset', { class: 'field' }, h('legend', null, label), rows, list, help), read };
 }
 
 /**
@@ -161,11 +161,11 @@ function pairs({ label, options = [], value = {} }, id, says) {
  * @param {string} form.title
  * @param {Child} [form.about]
  * @param {(Field | Child)[]} [form.fields]
- * @param {string} [form.verb] what the button says
+ * @param {string} [form.verb] the label of the submit button
  * @param {boolean} [form.danger]
  * @param {boolean} [form.wide]
- * @param {(values: Record<string, any>, more: HTMLElement) => Promise<any>} [form.act] nothing if it only says something; `false` keeps the dialog open, and so does `{verb}`: what the button says next
- * @param {(values: Record<string, any>) => string} [form.done] what is said then
+ * @param {(values: Record<string, any>, more: HTMLElement) => Promise<any>} [form.act] omitted for a message; returning `false` keeps the dialog open, and `{verb}` also relabels the button
+ * @param {(values: Record<string, any>) => string} [form.done] the toast shown on success
  */
 export function ask({ title, about, fields = [], verb = 'Close', danger, wide, act, done }) {
   /** @type {[string, () => any][]} */
@@ -220,36 +220,36 @@ export function ask({ title, about, fields = [], verb = 'Close', danger, wide, a
 }
 
 /**
- * Asks before something is lost for good: says what it costs, and has its name typed.
+ * Confirms an irreversible action: states the consequences and requires the user to type a name.
  * @param {object} question
  * @param {string} question.title
- * @param {Child} question.costs
+ * @param {Child} question.consequences
  * @param {string} question.name
  * @param {string} question.verb
  * @param {() => Promise<any>} question.act
  * @param {string} question.done
  */
-export const destroy = ({ title, costs, name, verb, act, done }) =>
+export const destroy = ({ title, consequences, name, verb, act, done }) =>
   ask({
     title,
-    about: costs,
-    fields: [{ name: 'typed', label: `Type “${name}” to go on` }],
+    about: consequences,
+    fields: [{ name: 'typed', label: `Type “${name}” to confirm` }],
     verb,
     danger: true,
     done: () => done,
     act: async ({ typed }) => {
-      if (typed !== name) throw new Error('That is not the name.');
+      if (typed !== name) throw new Error(`The text does not match “${name}”.`);
       await act();
     },
   });
 
-/** Does something that needs no form, and says how it went. @param {() => Promise<any>} act @param {string} done */
+/** Runs an action without a form and reports the result. @param {() => Promise<any>} act @param {string} done */
 export async function run(act, done) {
   try {
     await act();
     if (done) say(done);
     window.dispatchEvent(new Event('changed'));
   } catch (error) {
-    ask({ title: 'That was refused', about: h('p', null, reason(error)) });
+    ask({ title: 'Request failed', about: h('p', null, reason(error)) });
   }
 }

@@ -1,5 +1,5 @@
-// Builds elements and keeps what is on the screen equal to what a view returns. Text only ever
-// becomes text nodes and attributes, so that names and messages cannot bring markup.
+// Builds elements and reconciles the DOM with the output of a view. Strings only ever become text
+// nodes or attribute values, so names and messages cannot inject markup.
 
 /** @typedef {Node | string | number | null | undefined | false | Child[]} Child */
 /** @typedef {Record<string, any>} Props */
@@ -7,7 +7,7 @@
 const SVG = 'http://www.w3.org/2000/svg';
 
 /**
- * The handlers of elements that `h` has made, so that `show` can hand them on.
+ * The event handler names of elements created by `h`, so that `show` can copy the handlers.
  * @type {WeakMap<Element, string[]>}
  */
 const handlers = new WeakMap();
@@ -20,12 +20,12 @@ const handlers = new WeakMap();
  * @returns {E}
  */
 function fill(element, props, children) {
-  const heard = [];
+  const events = [];
   for (const [name, value] of Object.entries(props ?? {})) {
     if (name.startsWith('on')) {
       if (value) {
         /** @type {any} */ (element)[name] = value;
-        heard.push(name);
+        events.push(name);
       }
     } else if (name === 'value' || name === 'checked' || name === 'indeterminate') {
       /** @type {any} */ (element)[name] = value;
@@ -33,9 +33,9 @@ function fill(element, props, children) {
       element.setAttribute(name, value === true ? '' : String(value));
     }
   }
-  if (heard.length) handlers.set(element, heard);
+  if (events.length) handlers.set(element, events);
   element.append(...nodes(children));
-  // A list's choice can only be made when its options are there.
+  // The value of a select can only be set once it has its options.
   if (element instanceof HTMLSelectElement && props?.value !== undefined) element.value = props.value;
   return element;
 }
@@ -57,7 +57,7 @@ function nodes(children) {
 }
 
 /**
- * An HTML element. Properties that begin with `on` are handlers, others attributes.
+ * An HTML element. Properties that start with `on` are event handlers; the others are attributes.
  * @template {keyof HTMLElementTagNameMap} T
  * @param {T} tag
  * @param {Props | null} [props]
@@ -75,10 +75,10 @@ export const h = (tag, props, ...children) => fill(document.createElement(tag), 
 export const s = (tag, props, ...children) =>
   fill(/** @type {SVGElementTagNameMap[T]} */ (document.createElementNS(SVG, tag)), props ?? null, children);
 
-/** The page's picture of itself. */
+/** The URL of the logo. */
 export const ICON = new URL('../icon.svg', import.meta.url).href;
 
-/** A command to type, with a button that copies it where the browser lets a page do so. @param {string} text */
+/** A shell command, with a copy button if the clipboard API is available. @param {string} text */
 export const command = (text) =>
   h(
     'span',
@@ -101,9 +101,9 @@ export const command = (text) =>
   );
 
 /**
- * Makes these the children of an element. Elements that are there already stay, with the focus, the
- * selection and the place to which they are scrolled, and only take over what is new. Elements
- * with `data-own` look after their own children, from their property `data` if they have one.
+ * Sets the children of an element. Existing elements are updated in place, which preserves focus,
+ * selection and scroll position. Elements with `data-own` manage their own children, based on their
+ * `data` property if they have one.
  * @param {Element} parent
  * @param {...Child} children
  */
@@ -126,7 +126,7 @@ export function show(parent, ...children) {
 const keyOf = (node) => (node instanceof Element ? node.getAttribute('data-key') : null);
 
 /**
- * Lets an old node take over all of a new one; false if they are of different kinds.
+ * Updates an existing node to match a new one. Returns false if their types differ.
  * @param {Node} old
  * @param {Node} now
  */
@@ -138,18 +138,18 @@ function take(old, now) {
   }
   if (old.getAttribute('data-own') !== now.getAttribute('data-own')) return false;
   for (const { name } of [...old.attributes]) {
-    // What the user has opened stays open.
+    // Keep expanded `details` elements open.
     if (!now.hasAttribute(name) && name !== 'open') old.removeAttribute(name);
   }
   for (const { name, value } of now.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  const heard = handlers.get(now) ?? [];
+  const events = handlers.get(now) ?? [];
   for (const name of handlers.get(old) ?? []) {
-    if (!heard.includes(name)) /** @type {any} */ (old)[name] = null;
+    if (!events.includes(name)) /** @type {any} */ (old)[name] = null;
   }
-  for (const name of heard) /** @type {any} */ (old)[name] = /** @type {any} */ (now)[name];
-  handlers.set(old, heard);
+  for (const name of events) /** @type {any} */ (old)[name] = /** @type {any} */ (now)[name];
+  handlers.set(old, events);
   if (!old.hasAttribute('data-own')) show(old, ...now.childNodes);
   else if ('data' in now) /** @type {any} */ (old).data = now.data;
   if (old instanceof HTMLInputElement && now instanceof HTMLInputElement) {

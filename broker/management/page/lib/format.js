@@ -1,4 +1,4 @@
-// Numbers, sizes and times as people read them. The exact value is in the title.
+// Formatting of numbers, sizes, times and plurals.
 
 import { h } from './dom.js';
 
@@ -7,7 +7,7 @@ const THIN = '\u202f';
 /** @param {number} n */
 const grouped = (n) => String(Math.round(n)).replace(/\B(?=(\d{3})+(?!\d))/g, THIN);
 
-/** A whole number: 12 345. @param {number | null | undefined} n */
+/** An integer: 12 345. @param {number | null | undefined} n */
 export const number = (n) => (n === null || n === undefined || Number.isNaN(n) ? '–' : grouped(n));
 
 /**
@@ -15,6 +15,9 @@ export const number = (n) => (n === null || n === undefined || Number.isNaN(n) ?
  * @param {number | null | undefined} n
  */
 export const rate = (n) => (!n ? '0' : n < 0.05 ? '<0.1' : n < 9.95 ? n.toFixed(1) : grouped(n));
+
+/** A rate with its unit: 12/s. @param {number | null | undefined} n */
+export const perSecond = (n) => `${rate(n)}/s`;
 
 /** @param {number} n @param {number} base @param {string[]} units */
 function scaled(n, base, units) {
@@ -27,7 +30,7 @@ function scaled(n, base, units) {
   return [n.toFixed(digits), units[unit]];
 }
 
-/** A number for an axis: 12 k. @param {number} n */
+/** An axis label: 12 k. @param {number} n */
 export function short(n) {
   if (Math.abs(n) < 10 && n % 1) return String(Number(n.toPrecision(2)));
   const [text, unit] = scaled(n, 1000, ['', 'k', 'M', 'G', 'T']);
@@ -41,7 +44,7 @@ export function bytes(n) {
   return text + THIN + unit;
 }
 
-/** A span of seconds: 40 s, 5 min, 3 h 20 min, 12 d. @param {number} seconds */
+/** A duration: 40 s, 5 min, 3 h 20 min, 12 d. @param {number} seconds */
 export function span(seconds) {
   const n = Math.max(0, Math.floor(seconds));
   const part = (/** @type {number} */ count, /** @type {string} */ unit) => (count ? ` ${count}${THIN}${unit}` : '');
@@ -52,8 +55,8 @@ export function span(seconds) {
 }
 
 /**
- * A moment, told relative to now, with the exact time on hover.
- * @param {number} at milliseconds since 1970
+ * A relative time, with the exact time as a tooltip.
+ * @param {number} at Unix time in milliseconds
  */
 export function moment(at) {
   const seconds = (Date.now() - at) / 1000;
@@ -69,5 +72,8 @@ export function moment(at) {
 export const clock = (at) =>
   new Date(at).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: '2-digit', hour12: false });
 
+/** The word form that agrees with a number. @param {number} n @param {string} one @param {string} [many] */
+export const plural = (n, one, many = `${one}s`) => (n === 1 ? one : many);
+
 /** "1 queue", "12 queues". @param {number} n @param {string} one @param {string} [many] */
-export const count = (n, one, many) => `${number(n)} ${n === 1 ? one : (many ?? `${one}s`)}`;
+export const count = (n, one, many) => `${number(n)} ${plural(n, one, many)}`;

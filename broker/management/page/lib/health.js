@@ -1,21 +1,21 @@
-// Whether all is well and, if not, what to do, the worst first.
+// Checks the cluster's health and lists the problems with advice, the most severe first.
 
 import { ask, get, or } from './api.js';
 import { h } from './dom.js';
-import { count } from './format.js';
+import { count, plural } from './format.js';
 import { to } from './place.js';
 import { may } from './who.js';
 
 /** @typedef {import('./dom.js').Child} Child */
-/** @typedef {{level: 'bad' | 'warn' | 'note', says: Child, mend: Child}} Finding */
+/** @typedef {{level: 'bad' | 'warn' | 'note', summary: Child, advice: Child}} Finding */
 
-/** The cluster as the answering node sees it: everybody may ask this. */
+/** The cluster as seen by the responding node. Every user can request this. */
 export const cluster = () => ask('GET', 'nodes', { headers: { accept: 'application/vnd.warren+json' } });
 
 /** @type {Promise<{view: any, findings: Finding[]}> | null} */
 let looking = null;
 
-/** Looks, and tells the frame. Whoever asks meanwhile gets the same answer. */
+/** Runs the check and notifies the frame. Concurrent callers share one result. */
 export function look() {
   looking ??= now().finally(() => {
     looking = null;
@@ -40,44 +40,52 @@ const named = ({ count: all, queues }, order) => [
     ]),
   all > 3 && [
     ' and ',
-    h('a', { href: to(['queues'], { sort: order, desc: order !== 'leader' || null }) }, `${count(all - 3, 'other')}`),
+    h('a', { href: to(['queues'], { sort: order, desc: order !== 'leader' || null }) }, count(all - 3, 'other')),
   ],
   '. ',
 ];
 
-/** What there is to say of a site that is a standby, or has one. @param {any} site @returns {Finding[]} */
+/** Findings for a site that is a standby or has one. @param {any} site @returns {Finding[]} */
 function standby({ role, other, lag, problems }) {
   if (role === 'stepped-down') {
-    const mend = 'Its standby takes over. If that is lost, say “warren standby take-over --force” here.';
-    return [{ level: 'bad', says: 'This site has stepped down, and serves nobody', mend }];
+    const advice =
+      'The standby site is taking over. If the standby is lost, run “warren standby take-over --force” on this site.';
+    return [{ level: 'bad', summary: 'This site has stepped down and is not serving clients', advice }];
   }
-  if (problems.length) return [{ level: 'warn', says: `No copying between here and ${other.name}`, mend: problems[0] }];
+  if (problems.length)
+    return [
+      { level: 'warn', summary: `Replication between this site and ${other.name} is interrupted`, advice: problems[0] },
+    ];
   if (!lag) return [];
-  const behind = `${count(lag.messages, 'message')} behind`;
-  const mend = `It serves no clients, and is ${behind}${lag.unknown ? `, without ${count(lag.unknown, 'queue')}` : ''}.`;
-  return [{ level: lag.unknown ? 'warn' : 'note', says: `This site is the standby of ${other.name}`, mend }];
+  const unknown = lag.unknown ? ` The lag of ${count(lag.unknown, 'queue')} is unknown.` : '';
+  const advice = `A standby does not serve clients. Replication lag: ${count(lag.messages, 'message')}.${unknown}`;
+  return [{ level: lag.unknown ? 'warn' : 'note', summary: `This site is the standby of ${other.name}`, advice }];
 }
 
-/** @param {any} view @param {any} unwell @param {any[]} broken links @param {any} site @returns {Finding[]} */
+/** "1 queue has", "2 queues have". @param {{count: number}} queues */
+const queuesHave = (queues) => count(queues.count, 'queue has', 'queues have');
+
+/** @param {any} view @param {any} unwell @param {any[]} broken disconnected links @param {any} site @returns {Finding[]} */
 function findings(view, unwell, broken, site) {
   const found = site ? standby(site) : [];
-  const bad = (/** @type {Child} */ says, /** @type {Child} */ mend) => found.push({ level: 'bad', says, mend });
-  const warn = (/** @type {Child} */ says, /** @type {Child} */ mend) => found.push({ level: 'warn', says, mend });
+  const add = (/** @type {Finding['level']} */ level) => (/** @type {Child} */ summary, /** @type {Child} */ advice) =>
+    found.push({ level, summary, advice });
+  const [bad, warn, note] = [add('bad'), add('warn'), add('note')];
   const nodes = /** @type {any[]} */ (view.nodes);
-  const down = nodes.filter((node) => !node.alive);
-  if (view.outage) bad(`${view.answered_by} serves nobody`, view.outage);
+  const down = nodes.filter((node) => !node.alive).map((node) => node.name);
+  if (view.outage) bad(`${view.answered_by} is not serving clients`, view.outage);
   if (unwell.down?.count) {
-    bad(`${count(unwell.down.count, 'queue')} without a leader`, [
+    bad(`${queuesHave(unwell.down)} no leader`, [
       named(unwell.down, 'leader'),
       down.length
-        ? `Clients wait until a node that has everything is back: start ${down.map((node) => node.name).join(' or ')}.`
-        : 'Each queue says what it waits for.',
+        ? `Clients are blocked until an in-sync replica is available. Start ${down.join(' or ')}.`
+        : 'Open a queue to see the cause.',
     ]);
   }
   if (unwell.short?.count) {
-    bad(`Publishers of ${count(unwell.short.count, 'queue')} wait`, [
+    bad(`${queuesHave(unwell.short)} too few in-sync replicas`, [
       named(unwell.short, 'state'),
-      `Too few copies are in sync for what the policy promises. ${down.length ? `Start ${down.map((node) => node.name).join(' and ')}` : 'Start more nodes'}, or lower min-in-sync.`,
+      `Publishers are blocked. Start ${down.join(' and ') || 'more nodes'}, or lower min-in-sync in the policy.`,
     ]);
   }
   for (const node of nodes) {
@@ -85,62 +93,60 @@ function findings(view, unwell, broken, site) {
       const [kind, more] = alarm.split(/: ?/, 2);
       if (kind === 'memory')
         bad(
-          `${node.name} is out of memory`,
-          'Publishers are held back on all nodes. Let consumers catch up, or purge what nobody needs.',
+          `Memory alarm on ${node.name}`,
+          'Publishers are blocked on all nodes. Let consumers catch up, or purge messages that are not needed.',
         );
       else if (kind === 'disk')
         bad(
-          `${node.name} is out of disk space`,
-          'Publishers are held back on all nodes. Free space on the disk of its data folder, or consume or purge messages.',
+          `Disk space alarm on ${node.name}`,
+          'Publishers are blocked on all nodes. Free up space on the disk with the data directory, or consume or purge messages.',
         );
       else if (kind === 'max-lag')
         warn(
-          'Publishers wait for backups',
-          `${more ?? ''}: see what slows the backup down, or raise max-lag in the policy.`,
+          'Publishers are throttled by backup lag',
+          `${more ? `${more}. ` : ''}Check the load on the backup node, or raise max-lag in the policy.`,
         );
-      else warn(`${node.name}: ${alarm}`, 'Its log says more.');
+      else warn(`Alarm on ${node.name}: ${alarm}`, 'See the node’s log for details.');
     }
   }
-  for (const node of down) {
+  for (const name of down) {
     warn(
-      h('span', null, h('a', { href: to(['node', node.name]) }, node.name), ' is down'),
-      `Others lead its queues. Start it: it catches up by itself. If it is gone for good, take it out of the cluster on its page.`,
+      h('span', null, h('a', { href: to(['node', name]) }, name), ' is down'),
+      'Start the node. Its replicas will synchronize automatically. If the node is permanently lost, remove it from the cluster on its page.',
     );
   }
   if (unwell.unclean?.count) {
-    warn(`${count(unwell.unclean.count, 'queue')} may lack messages`, [
+    warn(`${count(unwell.unclean.count, 'queue')} may have lost messages`, [
       named(unwell.unclean, 'unclean'),
-      'A node took over that did not have everything. Each queue says what may be missing, until you acknowledge it there.',
+      'An out-of-sync replica was promoted to leader. Open a queue to review and acknowledge the possible loss.',
     ]);
   }
   if (unwell.behind?.count && !view.outage) {
-    warn(`${count(unwell.behind.count, 'queue')} with a copy that is not in sync`, [
+    warn(`${queuesHave(unwell.behind)} an out-of-sync replica`, [
       named(unwell.behind, 'lagging'),
       down.length
-        ? 'That ends when the node is back.'
-        : 'They catch up by themselves, unless their page says otherwise.',
+        ? `Synchronization resumes when ${down.join(' and ')} ${plural(down.length, 'is', 'are')} running again.`
+        : 'Replicas normally synchronize automatically. Open a queue to see whether action is needed.',
     ]);
   }
   if (broken.length) {
     const [first] = broken;
     warn(
       h('a', { href: to(['links']) }, `${count(broken.length, 'link')} cannot connect`),
-      `${first.name}: ${first.last_error ?? 'see its row'}`,
+      `${first.name}: ${first.last_error ?? 'see “Links and sites” for details'}`,
     );
   }
   const versions = [...new Set(nodes.map((node) => node.version).filter(Boolean))];
   if (versions.length > 1)
-    found.push({
-      level: 'note',
-      says: `Nodes run different versions: ${versions.join(', ')}`,
-      mend: 'Upgrade the others when it suits you.',
-    });
+    note(
+      `Nodes run different versions: ${versions.join(', ')}`,
+      'Upgrade the remaining nodes to complete the rolling upgrade.',
+    );
   for (const node of nodes.filter((node) => node.drained && node.alive)) {
-    found.push({
-      level: 'note',
-      says: `${node.name} is drained`,
-      mend: ['It leads no queues until you ', h('a', { href: to(['node', node.name]) }, 'let it lead again'), '.'],
-    });
+    note(
+      h('span', null, h('a', { href: to(['node', node.name]) }, node.name), ' is drained'),
+      'The node hosts no queue leaders until an administrator undrains it.',
+    );
   }
   const order = { bad: 0, warn: 1, note: 2 };
   return found.sort((a, b) => order[a.level] - order[b.level]);

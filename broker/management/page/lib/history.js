@@ -1,11 +1,11 @@
-// The charts of the cluster, of queues and of nodes, and the span of time that one chooses for all.
+// The charts of the cluster, queues and nodes, and the time range selector that they share.
 
 import { chart, level, rates } from './chart.js';
 import { h } from './dom.js';
-import { number, rate } from './format.js';
+import { number, perSecond } from './format.js';
 import { remember, remembered } from './place.js';
 
-/** What the nodes keep: how far back, and the seconds between two samples. */
+/** The time ranges that nodes retain: the age and the sample interval, in seconds. */
 const SPANS = [
   { name: '10 min', age: 600, incr: 5 },
   { name: '1 h', age: 3600, incr: 60 },
@@ -15,7 +15,7 @@ const SPANS = [
 
 const chosen = () => SPANS[remembered('span', 0)] ?? /** @type {typeof SPANS[0]} */ (SPANS[0]);
 
-/** The query for samples of the chosen span. @param {...string} of what is sampled, by RabbitMQ's words */
+/** The query parameters for samples in the selected range. @param {...string} of RabbitMQ's names of the sample groups */
 export function samples(...of) {
   const { age, incr } = chosen();
   return Object.fromEntries(
@@ -33,7 +33,7 @@ function choose(nth) {
 }
 
 /**
- * Charts below a heading with the choice of their span.
+ * Charts under a heading with the time range selector.
  * @param {string} title
  * @param {import('./dom.js').Child[]} charts
  */
@@ -44,7 +44,7 @@ export const charts = (title, charts) => [
     h('h2', null, title),
     h(
       'div',
-      { class: 'choice', role: 'group', 'aria-label': 'Time of the charts' },
+      { class: 'choice', role: 'group', 'aria-label': 'Chart time range' },
       SPANS.map((span, nth) =>
         h('button', { 'aria-pressed': String(span === chosen()), onclick: () => choose(nth) }, span.name),
       ),
@@ -54,28 +54,28 @@ export const charts = (title, charts) => [
 ];
 
 /**
- * @param {any} lengths what has `messages_ready_details`
+ * @param {any} lengths an object with `messages_ready_details`
  * @param {any} stats its `message_stats`
  */
 export function messages(lengths, stats) {
-  const length = (/** @type {string} */ name, /** @type {string} */ key, /** @type {number} */ colour) => ({
+  const length = (/** @type {string} */ name, /** @type {string} */ key, /** @type {number} */ color) => ({
     name,
-    colour,
+    color,
     points: level(lengths[`${key}_details`]),
     show: number,
   });
-  const flow = (/** @type {string} */ name, /** @type {string} */ key, /** @type {number} */ colour) => ({
+  const flow = (/** @type {string} */ name, /** @type {string} */ key, /** @type {number} */ color) => ({
     name,
-    colour,
+    color,
     points: rates(stats[`${key}_details`]),
-    show: rate,
+    show: perSecond,
   });
   return charts('Messages', [
-    chart('In queues', [length('ready', 'messages_ready', 1), length('unacknowledged', 'messages_unacknowledged', 2)]),
-    chart('A second', [
-      flow('published', 'publish', 3),
-      flow('delivered', 'deliver_get', 4),
-      flow('acknowledged', 'ack', 5),
+    chart('Queued messages', [length('Ready', 'messages_ready', 1), length('Unacked', 'messages_unacknowledged', 2)]),
+    chart('Message rates', [
+      flow('Publish', 'publish', 3),
+      flow('Deliver / get', 'deliver_get', 4),
+      flow('Consumer ack', 'ack', 5),
     ]),
   ]);
 }

@@ -1,5 +1,5 @@
-// The one table: sorted, searched and paged by the node where it can, else here. What one asks for
-// is in the address; the columns that one picks are kept by the browser.
+// Tables with sorting, filtering and pagination, done by the server where the API supports it. The
+// query is stored in the URL, and the column selection in the browser.
 
 import { Failure, get } from './api.js';
 import { h } from './dom.js';
@@ -12,11 +12,11 @@ import { changed, here, remember, remembered, replace } from './place.js';
  * @property {string} name
  * @property {(row: any) => Child} show
  * @property {string} [sort] the field to sort by
- * @property {boolean} [number] aligned to the right
- * @property {boolean} [text] sentences, in as many lines as they need
- * @property {string} [hint] one sentence
- * @property {boolean} [off] only shown if one picks it
- * @property {boolean} [small] shown on a phone, too
+ * @property {boolean} [number] right-aligned
+ * @property {boolean} [text] wraps over several lines
+ * @property {string} [hint] the tooltip of the header
+ * @property {boolean} [off] hidden by default
+ * @property {boolean} [small] also shown on narrow screens
  */
 /** @typedef {{items: any[], total_count: number, filtered_count: number, page: number, page_count: number}} Answer */
 /** @typedef {{sort?: string, desc?: boolean}} Order */
@@ -36,10 +36,10 @@ function wanted(order) {
 }
 
 /**
- * A page that the node has sorted and searched.
+ * Fetches one page, sorted and filtered by the server.
  * @param {string} where
  * @param {Order} order
- * @param {string[]} [columns] the fields to ask for
+ * @param {string[]} [columns] the fields to request
  * @returns {Promise<Answer>}
  */
 export async function paged(where, order, columns) {
@@ -55,7 +55,7 @@ export async function paged(where, order, columns) {
   try {
     return await get(where, { page, ...query });
   } catch (error) {
-    // The last page is gone.
+    // The list has shrunk and the page no longer exists.
     if (error instanceof Failure && error.status === 400 && page > 1) return get(where, { page: 1, ...query });
     throw error;
   }
@@ -65,10 +65,10 @@ export async function paged(where, order, columns) {
 const at = (row, path) => path.split('.').reduce((value, key) => value?.[key], row);
 
 /**
- * The same of a whole list, for what the node does not page.
+ * Sorts, filters and paginates in the browser, for routes without pagination.
  * @param {any[]} rows
  * @param {Order} order
- * @param {(row: any) => string} text what is searched
+ * @param {(row: any) => string} text the text that the filter applies to
  * @returns {Answer}
  */
 export function local(rows, order, text = (row) => row.name) {
@@ -79,7 +79,7 @@ export function local(rows, order, text = (row) => row.name) {
       const pattern = new RegExp(name, 'i');
       fits = (value) => pattern.test(value);
     } catch {
-      throw new Failure(400, 'that is no regular expression');
+      throw new Failure(400, 'Invalid regular expression');
     }
   }
   const found = rows.filter((row) => fits(text(row)));
@@ -116,26 +116,23 @@ const search = (query) => {
 
 /**
  * @param {object} list
- * @param {string} list.of what the rows are, such as `queues`; also the key of what is remembered
+ * @param {string} list.of the plural name of the rows, such as `queues`; also the storage key
  * @param {Column[]} list.columns
  * @param {Answer} list.answer
  * @param {(row: any) => string} list.key
- * @param {Child} list.empty what to do if there is nothing
+ * @param {Child} list.empty shown if there are no rows
  * @param {Order} [list.order]
- * @param {Child} [list.tools] buttons beside the search
+ * @param {Child} [list.tools] buttons next to the search field
  * @param {Selection} [list.selection]
  */
 export function list({ of, columns, answer, key, empty, order = {}, tools, selection }) {
   const { sort, desc, name, regex } = wanted(order);
-  const picked = /** @type {string[]} */ (
-    remembered(
-      `columns.${of}`,
-      columns.filter((column) => !column.off).map((column) => column.name),
-    )
-  );
-  const shown = columns.filter((column, nth) => nth === 0 || picked.includes(column.name));
+  // Only the user's own choices are stored, so a new or renamed column gets its default.
+  const picked = /** @type {Record<string, boolean>} */ (remembered(`visible.${of}`, {}));
+  const isVisible = (/** @type {Column} */ column) => picked[column.name] ?? !column.off;
+  const shown = columns.filter((column, nth) => nth === 0 || isVisible(column));
   const pick = (/** @type {string} */ column, /** @type {boolean} */ on) => {
-    remember(`columns.${of}`, on ? [...picked, column] : picked.filter((other) => other !== column));
+    remember(`visible.${of}`, { ...picked, [column]: on });
     replace(location.hash);
   };
   const keys = answer.items.map(key);
@@ -168,7 +165,7 @@ export function list({ of, columns, answer, key, empty, order = {}, tools, selec
         'regex',
       ),
     ),
-    h('span', { class: 'found', role: 'status' }, range, name && ` (${number(answer.total_count)} in all)`),
+    h('span', { class: 'found', role: 'status' }, range, name && ` (${number(answer.total_count)} total)`),
     h(
       'details',
       { class: 'menu' },
@@ -183,7 +180,7 @@ export function list({ of, columns, answer, key, empty, order = {}, tools, selec
             { class: 'check' },
             h('input', {
               type: 'checkbox',
-              checked: picked.includes(column.name),
+              checked: isVisible(column),
               onchange: (/** @type {any} */ event) => pick(column.name, event.target.checked),
             }),
             column.name,
@@ -201,14 +198,14 @@ export function list({ of, columns, answer, key, empty, order = {}, tools, selec
         'div',
         { class: 'empty' },
         name
-          ? [`Nothing here is called “${name}”. `, h('a', { href: changed({ name: null, regex: null }) }, 'Show all')]
+          ? [`No ${of} match “${name}”. `, h('a', { href: changed({ name: null, regex: null }) }, 'Clear search')]
           : empty,
       ),
     ];
   }
   const head = (/** @type {Column} */ column) => {
     const active = column.sort && column.sort === sort;
-    // Numbers are mostly wanted with the largest first.
+    // Numeric columns sort in descending order first.
     const next = { sort: column.sort, desc: active ? !desc : Boolean(column.number), page: null };
     const text = column.sort
       ? h('a', { href: changed(next), title: column.hint }, column.name)
@@ -253,27 +250,31 @@ const classes = (column) =>
 
 /** @param {Answer} answer */
 function pager({ page, page_count }) {
-  const link = (/** @type {number} */ to, /** @type {string} */ text, /** @type {string} */ says) =>
+  const link = (/** @type {number} */ to, /** @type {string} */ text, /** @type {string} */ label) =>
     to < 1 || to > page_count || to === page
       ? h('span', { class: 'button off', 'aria-hidden': 'true' }, text)
-      : h('a', { class: 'button', href: changed({ page: to }), 'aria-label': says }, text);
+      : h('a', { class: 'button', href: changed({ page: to }), 'aria-label': label }, text);
   return h(
     'nav',
-    { class: 'pager', 'aria-label': 'Pages' },
-    link(1, '«', 'first page'),
-    link(page - 1, '‹', 'page before'),
+    { class: 'pager', 'aria-label': 'Pagination' },
+    link(1, '«', 'First page'),
+    link(page - 1, '‹', 'Previous page'),
     h('span', null, `Page ${number(page)} of ${number(page_count)}`),
-    link(page + 1, '›', 'next page'),
-    link(page_count, '»', 'last page'),
+    link(page + 1, '›', 'Next page'),
+    link(page_count, '»', 'Last page'),
   );
 }
 
-/** Rows that one has chosen, on whatever page they are. */
+/** The selected rows, across all pages. */
 export class Selection {
   /** @type {Map<string, any>} */
   #chosen = new Map();
-  /** @param {(rows: any[]) => Child} tools */
-  constructor(tools) {
+  /**
+   * @param {(rows: any[]) => Child} tools
+   * @param {(row: any) => boolean} isSelectable
+   */
+  constructor(tools, isSelectable) {
+    this.isSelectable = isSelectable;
     this.tools = tools;
   }
 
@@ -289,9 +290,10 @@ export class Selection {
 
   /** @param {string} key @param {any} row */
   box(key, row) {
+    if (!this.isSelectable(row)) return null;
     return h('input', {
       type: 'checkbox',
-      'aria-label': `choose ${key}`,
+      'aria-label': `Select ${key}`,
       checked: this.has(key),
       onchange: (/** @type {any} */ event) => {
         if (event.target.checked) this.#chosen.set(key, row);
@@ -301,12 +303,14 @@ export class Selection {
     });
   }
 
-  /** @param {any[]} rows @param {(row: any) => string} key */
-  all(rows, key) {
+  /** @param {any[]} page @param {(row: any) => string} key */
+  all(page, key) {
+    const rows = page.filter(this.isSelectable);
+    if (!rows.length) return null;
     const every = rows.every((row) => this.has(key(row)));
     return h('input', {
       type: 'checkbox',
-      'aria-label': 'choose all on this page',
+      'aria-label': 'Select all on this page',
       checked: every,
       indeterminate: !every && rows.some((row) => this.has(key(row))),
       onchange: () => {
@@ -325,15 +329,15 @@ export class Selection {
     return h(
       'div',
       { class: 'chosen-bar', role: 'status' },
-      h('b', null, `${number(rows.length)} chosen`),
+      h('b', null, `${number(rows.length)} selected`),
       this.tools(rows),
-      h('button', { class: 'quiet', onclick: () => this.clear() }, 'Choose none'),
+      h('button', { class: 'quiet', onclick: () => this.clear() }, 'Clear selection'),
     );
   }
 }
 
 /**
- * Facts in two columns.
+ * A grid of labeled values.
  * @param {...([string, Child] | false | null | undefined)} rows
  */
 export const facts = (...rows) =>
@@ -344,7 +348,7 @@ export const facts = (...rows) =>
   );
 
 /**
- * A short table without search and pages, for parts of a view.
+ * A short table without search or pagination.
  * @param {string} label
  * @param {Column[]} columns
  * @param {any[]} rows

@@ -1,4 +1,4 @@
-// Publishing a message, and showing those that were fetched. What a message brings is text.
+// The dialogs to publish and get messages. Message content is always rendered as text.
 
 import { ask, path } from './api.js';
 import * as dialog from './dialog.js';
@@ -7,41 +7,41 @@ import { bytes } from './format.js';
 
 /** @type {[string, string][]} */
 const PROPERTIES = [
-  ['content_type', 'such as application/json'],
-  ['message_id', 'by which its way is found'],
-  ['correlation_id', 'what it answers'],
-  ['reply_to', 'where an answer goes'],
-  ['expiration', 'milliseconds until it is dropped, as text'],
-  ['priority', 'a number'],
-  ['type', 'what applications call it'],
-  ['app_id', 'who sends it'],
-  ['timestamp', 'seconds since 1970'],
-  ['content_encoding', 'such as gzip'],
+  ['content_type', 'MIME type, such as application/json'],
+  ['message_id', 'Message identifier, used by message tracing'],
+  ['correlation_id', 'Identifier of the request that this message replies to'],
+  ['reply_to', 'Queue for replies'],
+  ['expiration', 'Message TTL in milliseconds'],
+  ['priority', 'Message priority, as an integer'],
+  ['type', 'Application-specific message type'],
+  ['app_id', 'Name of the publishing application'],
+  ['timestamp', 'Unix time in seconds'],
+  ['content_encoding', 'Payload encoding, such as gzip'],
 ];
 
 /**
  * @param {string} vhost
- * @param {string} exchange `amq.default` sends to the queue that the key names
+ * @param {string} exchange `amq.default` routes to the queue that the routing key names
  * @param {string} key
  */
 export const publish = (vhost, exchange, key) =>
   dialog.ask({
-    title: exchange === 'amq.default' ? `Publish to ${key}` : `Publish to exchange ${exchange}`,
+    title: exchange === 'amq.default' ? `Publish to queue ${key}` : `Publish to exchange ${exchange}`,
     fields: [
       exchange !== 'amq.default' && { name: 'key', label: 'Routing key', value: key },
-      { name: 'payload', label: 'Message', kind: 'area', code: true },
+      { name: 'payload', label: 'Payload', kind: 'area', code: true },
       {
         name: 'persistent',
         label: 'Persistent',
         kind: 'check',
         value: true,
-        hint: 'Mirrored queues keep every message that they confirmed, this only tells the receiver.',
+        hint: 'Sets delivery_mode to 2. Mirrored queues store every confirmed message regardless of this setting.',
       },
       { name: 'properties', label: 'Properties', kind: 'pairs', options: PROPERTIES },
       { name: 'headers', label: 'Headers', kind: 'pairs' },
     ],
     verb: 'Publish',
-    done: () => 'The message is published and confirmed',
+    done: () => 'Message published',
     act: async ({ key: typed = key, payload, persistent, properties, headers }) => {
       const texts = Object.entries(properties).map(([name, value]) => [
         name,
@@ -55,14 +55,14 @@ export const publish = (vhost, exchange, key) =>
           payload_encoding: 'string',
         },
       });
-      if (!routed) throw new Error('No queue wanted the message: nothing is bound for this routing key.');
+      if (!routed) throw new Error('The message was not routed: no binding matches it.');
     },
   });
 
 const MODES = [
-  ['ack_requeue_true', 'Look: put them back (they count as delivered before)'],
-  ['ack_requeue_false', 'Take them out of the queue for good'],
-  ['reject_requeue_false', 'Reject them: dropped, or dead-lettered'],
+  ['ack_requeue_true', 'Requeue (messages are marked as redelivered)'],
+  ['ack_requeue_false', 'Acknowledge (messages are removed from the queue)'],
+  ['reject_requeue_false', 'Reject (messages are dropped or dead-lettered)'],
 ];
 
 /** @param {string} vhost @param {string} queue */
@@ -71,10 +71,10 @@ export const fetchFrom = (vhost, queue) =>
     title: `Get messages from ${queue}`,
     wide: true,
     fields: [
-      { name: 'count', label: 'How many at most', kind: 'number', value: 1 },
-      { name: 'ackmode', label: 'And then', kind: 'select', options: /** @type {any} */ (MODES) },
+      { name: 'count', label: 'Maximum number of messages', kind: 'number', value: 1 },
+      { name: 'ackmode', label: 'Ack mode', kind: 'select', options: /** @type {any} */ (MODES) },
     ],
-    verb: 'Get',
+    verb: 'Get messages',
     act: async ({ count, ackmode }, more) => {
       const found = await ask('POST', path`queues/${vhost}/${queue}/get`, {
         body: { count, ackmode, encoding: 'auto', truncate: 50000 },
@@ -82,7 +82,7 @@ export const fetchFrom = (vhost, queue) =>
       more.replaceChildren(
         found.length
           ? h('div', null, found.map(message))
-          : h('p', { class: 'none' }, 'The queue has no message that is ready.'),
+          : h('p', { class: 'none' }, 'The queue has no ready messages.'),
       );
       window.dispatchEvent(new Event('changed'));
       return false;
@@ -93,10 +93,10 @@ export const fetchFrom = (vhost, queue) =>
 function message(one) {
   const { headers = {}, ...properties } = one.properties;
   const rows = [
-    ['exchange', one.exchange || '(default)'],
-    ['routing key', one.routing_key],
+    ['Exchange', one.exchange || '(AMQP default)'],
+    ['Routing key', one.routing_key],
     ...Object.entries(properties),
-    ...Object.entries(headers).map(([name, value]) => [`header ${name}`, value]),
+    ...Object.entries(headers).map(([name, value]) => [`Header ${name}`, value]),
   ];
   return h(
     'article',
@@ -108,8 +108,8 @@ function message(one) {
         h('div', null, h('dt', null, name), h('dd', null, typeof value === 'string' ? value : JSON.stringify(value))),
       ),
     ),
-    one.redelivered && h('span', { class: 'tag' }, 'delivered before'),
-    h('small', null, `${bytes(one.payload_bytes)}${one.payload_encoding === 'base64' ? ', as base64' : ''}`),
+    one.redelivered && h('span', { class: 'tag' }, 'redelivered'),
+    h('small', null, `${bytes(one.payload_bytes)}${one.payload_encoding === 'base64' ? ', base64-encoded' : ''}`),
     h('pre', { tabindex: 0 }, pretty(one)),
   );
 }

@@ -1,4 +1,4 @@
-// Permissions of a user, or in a virtual host: the same table from two sides.
+// Permissions and limits, shared by the user and virtual host views.
 
 import { ask, path } from './api.js';
 import * as dialog from './dialog.js';
@@ -9,30 +9,30 @@ import { to } from './place.js';
 /**
  * @param {{user?: string, vhost?: string}} known
  * @param {string[]} others
- * @param {any} [row] one that is there
+ * @param {any} [row] the existing permissions, when editing
  */
 const edit = (known, others, row) =>
   dialog.ask({
     title: row
-      ? `What ${row.user} may do in ${row.vhost}`
+      ? `Edit permissions of ${row.user} in ${row.vhost}`
       : known.user
-        ? `Let ${known.user} into a virtual host`
-        : `Let a user into ${known.vhost}`,
+        ? `Set permissions for ${known.user}`
+        : `Set permissions in ${known.vhost}`,
     about: h(
       'p',
       null,
-      'Each is a regular expression for names of queues and exchanges: ',
+      'Each permission is a regular expression that is matched against queue and exchange names. ',
       h('code', null, '.*'),
-      ' for all, empty for none.',
+      ' matches all names; an empty field matches none.',
     ),
     fields: [
       !row && { name: 'other', label: known.user ? 'Virtual host' : 'User', kind: 'select', options: others },
-      { name: 'configure', label: 'Make and delete', value: row?.configure ?? '.*', code: true },
-      { name: 'write', label: 'Publish to', value: row?.write ?? '.*', code: true },
-      { name: 'read', label: 'Consume from', value: row?.read ?? '.*', code: true },
+      { name: 'configure', label: 'Configure', hint: 'Declare and delete', value: row?.configure ?? '.*', code: true },
+      { name: 'write', label: 'Write', hint: 'Publish', value: row?.write ?? '.*', code: true },
+      { name: 'read', label: 'Read', hint: 'Consume, get and purge', value: row?.read ?? '.*', code: true },
     ],
-    verb: 'Allow it',
-    done: () => 'Permissions are set',
+    verb: 'Set permissions',
+    done: () => 'Permissions set',
     act: ({ other, ...body }) =>
       ask('PUT', path`permissions/${known.vhost ?? row?.vhost ?? other}/${known.user ?? row?.user ?? other}`, { body }),
   });
@@ -40,11 +40,15 @@ const edit = (known, others, row) =>
 /** @param {any} row */
 const forbid = (row) =>
   dialog.ask({
-    title: `Shut ${row.user} out of ${row.vhost}?`,
-    about: h('p', null, 'Its open connections there lose their rights, and it cannot connect again.'),
-    verb: 'Shut out',
+    title: `Clear permissions of ${row.user} in ${row.vhost}?`,
+    about: h(
+      'p',
+      null,
+      'The user’s open connections to this virtual host lose their permissions, and new connections are refused.',
+    ),
+    verb: 'Clear permissions',
     danger: true,
-    done: () => `${row.user} may no longer use ${row.vhost}`,
+    done: () => 'Permissions cleared',
     act: () => ask('DELETE', path`permissions/${row.vhost}/${row.user}`),
   });
 
@@ -66,7 +70,7 @@ export const permissions = (rows, known, others) =>
               others.filter((other) => !rows.some((row) => other === (known.user ? row.vhost : row.user))),
             ),
         },
-        'Allow…',
+        'Set permissions…',
       ),
     ),
     table(
@@ -80,26 +84,28 @@ export const permissions = (rows, known, others) =>
               ? h('a', { href: to(['vhost', row.vhost]) }, row.vhost)
               : h('a', { href: to(['user', row.user]) }, row.user),
         },
-        { name: 'Make and delete', show: (row) => h('code', null, row.configure || 'nothing') },
-        { name: 'Publish to', show: (row) => h('code', null, row.write || 'nothing') },
-        { name: 'Consume from', show: (row) => h('code', null, row.read || 'nothing') },
+        { name: 'Configure', show: (row) => h('code', null, row.configure || '(none)') },
+        { name: 'Write', show: (row) => h('code', null, row.write || '(none)') },
+        { name: 'Read', show: (row) => h('code', null, row.read || '(none)') },
         {
           name: '',
           number: true,
           small: true,
           show: (row) => [
-            h('button', { class: 'quiet', onclick: () => edit(known, [], row) }, 'Change'),
-            h('button', { class: 'quiet', onclick: () => forbid(row) }, 'Shut out'),
+            h('button', { class: 'quiet', onclick: () => edit(known, [], row) }, 'Edit…'),
+            h('button', { class: 'quiet', onclick: () => forbid(row) }, 'Clear…'),
           ],
         },
       ],
       rows,
-      known.user ? 'It may use no virtual host, so it cannot connect. Allow one.' : 'Nobody may use it yet.',
+      known.user
+        ? 'This user has no permissions in any virtual host and cannot connect.'
+        : 'No user has permissions in this virtual host.',
     ),
   );
 
 /**
- * Limits, of which an empty one is lifted.
+ * The dialog to set limits. An empty field clears the limit.
  * @param {string} where
  * @param {string} name
  * @param {Record<string, number>} now
@@ -107,20 +113,20 @@ export const permissions = (rows, known, others) =>
  */
 export const limit = (where, name, now, limits) =>
   dialog.ask({
-    title: `Limits of ${name}`,
-    about: h('p', null, 'Empty is no limit. What is there already stays.'),
+    title: `Set limits for ${name}`,
+    about: h('p', null, 'Leave a field empty for no limit. Lowering a limit does not close or delete anything.'),
     fields: limits.map(([key, label]) => ({
       name: key,
       label,
       kind: /** @type {'number'} */ ('number'),
       value: now[key] ?? '',
     })),
-    verb: 'Set',
-    done: () => 'Limits are set',
+    verb: 'Set limits',
+    done: () => 'Limits set',
     act: (values) =>
       ask('PUT', where, { body: Object.fromEntries(Object.entries(values).map(([key, value]) => [key, value ?? -1])) }),
   });
 
 /** @param {Record<string, number>} now @param {[string, string][]} limits @returns {[string, string][]} */
 export const limitRows = (now, limits) =>
-  limits.map(([key, label]) => [label, key in now ? String(now[key]) : 'no limit']);
+  limits.map(([key, label]) => [label, key in now ? String(now[key]) : 'unlimited']);

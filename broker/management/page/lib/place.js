@@ -1,5 +1,5 @@
-// Where one is: the part of the address behind `#`, such as `#/queues?sort=messages&page=2`. All
-// that a view remembers of its list is there, so that it can be sent to somebody.
+// Routing by URL fragment, such as `#/queues?sort=messages&page=2`, and stored preferences. The
+// fragment holds the whole state of a list, so that links can be shared.
 
 /** @typedef {{parts: string[], query: URLSearchParams}} Place */
 
@@ -19,7 +19,7 @@ function decoded(part) {
 }
 
 /**
- * The address of a view.
+ * The URL of a view.
  * @param {string[]} parts
  * @param {Record<string, string | number | boolean | null | undefined>} [query]
  */
@@ -32,7 +32,7 @@ export function to(parts, query = {}) {
 }
 
 /**
- * The same view with some of its query changed.
+ * The URL of the current view with some query parameters changed.
  * @param {Record<string, string | number | boolean | null | undefined>} changed
  */
 export function changed(changed) {
@@ -40,16 +40,16 @@ export function changed(changed) {
   return to(parts, { ...Object.fromEntries(query), ...changed });
 }
 
-/** Goes there without a step in the browser's history. @param {string} address */
+/** Navigates without adding a history entry. @param {string} address */
 export function replace(address) {
   history.replaceState(null, '', address);
   window.dispatchEvent(new HashChangeEvent('hashchange'));
 }
 
-/** How much rarer than usual the node is asked again, by the user's choice; never, if it is 0. */
+/** The user's multiplier for refresh intervals. 0 disables automatic refresh. */
 export const pace = () => Number(remembered('pace', 1));
 
-/** What a browser remembers of one's choices. @param {string} key @param {any} otherwise */
+/** Reads a preference from local storage. @param {string} key @param {any} otherwise */
 export function remembered(key, otherwise) {
   try {
     return JSON.parse(localStorage.getItem(`warren.${key}`) ?? 'null') ?? otherwise;
@@ -63,6 +63,6 @@ export function remember(key, value) {
   try {
     localStorage.setItem(`warren.${key}`, JSON.stringify(value));
   } catch {
-    // Without storage, a choice holds until the page is closed.
+    // Storage is unavailable or full, so the preference is not saved.
   }
 }

@@ -1,8 +1,8 @@
-// One channel, with its consumers.
+// One channel and its consumers.
 
 import { get, path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
-import { number, rate } from '../lib/format.js';
+import { number, perSecond } from '../lib/format.js';
 import { facts, table } from '../lib/list.js';
 import { to } from '../lib/place.js';
 
@@ -12,12 +12,12 @@ export default (name) => ({
   load: () => get(path`channels/${name}`),
   show: (/** @type {any} */ one) => {
     const stats = one.message_stats;
-    const line = (/** @type {string} */ key) => `${number(stats[key])}, ${rate(stats[`${key}_details`].rate)}/s`;
+    const line = (/** @type {string} */ key) => `${number(stats[key])} (${perSecond(stats[`${key}_details`].rate)})`;
     return [
       h(
         'p',
         { class: 'sub' },
-        'of ',
+        'Connection ',
         h('a', { href: to(['connection', one.connection_details.name]) }, one.connection_details.name),
       ),
       h(
@@ -27,17 +27,14 @@ export default (name) => ({
           ['User', one.user],
           ['Virtual host', one.vhost],
           ['Node', one.node],
-          [
-            'Mode',
-            one.transactional ? 'transactions' : one.confirm ? 'publishes are confirmed' : 'nothing is confirmed',
-          ],
-          ['Prefetch', one.prefetch_count ? number(one.prefetch_count) : 'no limit'],
-          ['Unacknowledged', number(one.messages_unacknowledged)],
+          ['Mode', one.transactional ? 'transactional' : one.confirm ? 'confirm' : 'none'],
+          ['Prefetch', one.prefetch_count ? number(one.prefetch_count) : 'unlimited'],
+          ['Unacked', number(one.messages_unacknowledged)],
           ['Unconfirmed', number(one.messages_unconfirmed)],
           ['Published', line('publish')],
           ['Delivered', line('deliver_get')],
           ['Acknowledged', line('ack')],
-          ['Returned: nobody wanted them', line('return_unroutable')],
+          ['Unroutable (returned)', line('return_unroutable')],
         ),
       ),
       h(
@@ -52,17 +49,17 @@ export default (name) => ({
               small: true,
               show: (row) => h('a', { href: to(['queue', row.queue.vhost, row.queue.name]) }, row.queue.name),
             },
-            { name: 'Tag', show: (row) => h('code', null, row.consumer_tag) },
-            { name: 'Acknowledges', show: (row) => (row.ack_required ? 'yes' : 'no') },
+            { name: 'Consumer tag', show: (row) => h('code', null, row.consumer_tag) },
+            { name: 'Ack required', show: (row) => (row.ack_required ? 'yes' : 'no') },
             {
               name: 'Prefetch',
               number: true,
               small: true,
-              show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'no limit'),
+              show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
             },
           ],
           one.consumer_details,
-          'It consumes nothing.',
+          'No consumers.',
         ),
       ),
     ];

@@ -1,17 +1,17 @@
-// All channels.
+// The list of channels.
 
 import { path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
-import { rate } from '../lib/format.js';
+import { perSecond } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { ofClients, who } from '../lib/who.js';
+import { noClients, who } from '../lib/who.js';
 import { quiet } from './queues.js';
 
 /** @param {any} row */
 const mode = (row) => [
-  row.confirm && h('span', { class: 'tag', title: 'Publishes are confirmed' }, 'confirms'),
-  row.transactional && h('span', { class: 'tag' }, 'transactions'),
+  row.confirm && h('span', { class: 'tag', title: 'Publisher confirms are enabled' }, 'confirm'),
+  row.transactional && h('span', { class: 'tag' }, 'transactional'),
 ];
 
 /** @type {import('../lib/list.js').Column[]} */
@@ -36,16 +36,16 @@ export const COLUMNS = [
   { name: 'Prefetch', sort: 'prefetch_count', number: true, show: (row) => quiet(row.prefetch_count) },
   { name: 'Consumers', sort: 'consumer_count', number: true, show: (row) => quiet(row.consumer_count) },
   {
-    name: 'Published /s',
+    name: 'Publish',
     sort: 'message_stats.publish_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.publish_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.publish_details.rate, perSecond),
   },
   {
-    name: 'Delivered /s',
+    name: 'Deliver / get',
     sort: 'message_stats.deliver_get_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.deliver_get_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.deliver_get_details.rate, perSecond),
   },
 ];
 
@@ -59,6 +59,6 @@ export default () => ({
       answer,
       order: { sort: 'name' },
       key: (row) => row.name,
-      empty: ofClients('No client has a channel open.'),
+      empty: noClients('channels'),
     }),
 });

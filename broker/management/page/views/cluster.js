@@ -1,10 +1,10 @@
-// The cluster as a picture: nodes and zones, who leads how much, the links between them, and the
-// other sites with what waits for them.
+// The cluster diagram and node table: zones, queue leaders per node, latency between nodes, and the
+// lag of remote sites.
 
 import { ask, get, or } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h, s } from '../lib/dom.js';
-import { bytes, count, number, span } from '../lib/format.js';
+import { bytes, count, number, plural, span } from '../lib/format.js';
 import { look } from '../lib/health.js';
 import { table } from '../lib/list.js';
 import { to } from '../lib/place.js';
@@ -14,34 +14,34 @@ import { may } from '../lib/who.js';
 const delay = (millis) => `${millis < 9.95 ? millis.toFixed(1) : Math.round(millis)}\u202fms`;
 
 /**
- * Whether two nodes have a link, and how long an answer takes on it: the longer of both ways.
+ * Whether two nodes are connected, and their round-trip time: the higher of the two measurements.
  * @param {any} one
  * @param {any} other
  */
-function way(one, other) {
-  const ways = [
+function connectivity(one, other) {
+  const links = [
     one.links?.find((/** @type {any} */ link) => link.to === other.name),
     other.links?.find((/** @type {any} */ link) => link.to === one.name),
   ].filter(Boolean);
-  const known = ways.map((link) => link.millis).filter((millis) => millis !== null);
+  const known = links.map((link) => link.millis).filter((millis) => millis !== null);
   return {
-    up: one.alive && other.alive && ways.every((link) => link.up),
+    up: one.alive && other.alive && links.every((link) => link.up),
     millis: known.length ? Math.max(...known) : null,
   };
 }
 
-/** The room around a node's middle, for its circle and its name. */
+/** The space around a node's center for its circle and labels. */
 const ROOM = 70;
 
 /** @param {any} node */
-export const word = (node) =>
+export const nodeState = (node) =>
   !node.alive
     ? ['bad', 'down']
     : node.alarms.length
       ? ['bad', 'alarm']
       : node.drained
         ? ['note', 'drained']
-        : ['well', 'up'];
+        : ['well', 'running'];
 
 /** @param {any[]} nodes @param {any[]} sites */
 function picture(nodes, sites) {
@@ -65,19 +65,19 @@ function picture(nodes, sites) {
   const text = (
     /** @type {number} */ x,
     /** @type {number} */ y,
-    /** @type {string} */ says,
+    /** @type {string} */ label,
     /** @type {string} */ kind = '',
-  ) => s('text', { x, y, class: kind, 'text-anchor': 'middle' }, says);
+  ) => s('text', { x, y, class: kind, 'text-anchor': 'middle' }, label);
   const lines = places.flatMap((one, nth) =>
     places.slice(nth + 1).map((other) => {
-      const { up, millis } = way(one.node, other.node);
-      const says = `${one.node.name} – ${other.node.name}: ${!up ? 'no link' : millis === null ? 'a link' : delay(millis)}`;
+      const { up, millis } = connectivity(one.node, other.node);
+      const label = `${one.node.name} – ${other.node.name}: ${!up ? 'disconnected' : millis === null ? 'connected' : delay(millis)}`;
       return s(
         'g',
         null,
-        s('title', null, says),
+        s('title', null, label),
         s('line', { class: up ? 'link' : 'link cut', x1: one.x, y1: one.y, x2: other.x, y2: other.y }),
-        // Between many nodes there is no room for it.
+        // With more nodes the latency labels would overlap.
         up &&
           millis !== null &&
           places.length <= 5 &&
@@ -93,7 +93,7 @@ function picture(nodes, sites) {
       height,
       class: 'picture',
       role: 'group',
-      'aria-label': 'The nodes of the cluster',
+      'aria-label': 'Cluster diagram',
     },
     sites.map((_, nth) =>
       s('line', {
@@ -109,14 +109,14 @@ function picture(nodes, sites) {
       s(
         'a',
         { href: to(['node', node.name]) },
-        s('circle', { class: word(node)[0], cx: x, cy: y, r: size }),
+        s('circle', { class: nodeState(node)[0], cx: x, cy: y, r: size }),
         text(x, y + 2, number(node.leads), 'many'),
-        text(x, y + 17, node.leads === 1 ? 'queue' : 'queues', 'small'),
+        text(x, y + 17, plural(node.leads, 'leader'), 'small'),
         text(x, y + size + 17, node.name, 'name'),
         text(
           x,
           y + size + 31,
-          [node.zone && `zone ${node.zone}`, node.raft === 'leader' && 'leads the catalog', node.alive ? '' : 'down']
+          [node.zone && `zone ${node.zone}`, node.raft === 'leader' && 'catalog leader', node.alive ? '' : 'down']
             .filter(Boolean)
             .join(' · '),
           'small',
@@ -130,13 +130,13 @@ function picture(nodes, sites) {
         null,
         s('rect', { x: right + 110, y: y - 30, width: 140, height: 60, rx: 12 }),
         text(right + 180, y - 4, site.name, 'name'),
-        text(right + 180, y + 14, `${number(site.lag)} wait for it`, 'small'),
+        text(right + 180, y + 14, `Lag: ${count(site.lag, 'message')}`, 'small'),
       );
     }),
   );
 }
 
-/** The sites, each once. @param {any} view */
+/** The remote sites, with their lag summed over all virtual hosts. @param {any} view */
 function others(view) {
   /** @type {Map<string, number>} */
   const lags = new Map();
@@ -151,15 +151,15 @@ function others(view) {
 /** @param {any[]} moves */
 const rebalance = (moves) =>
   dialog.ask({
-    title: 'Spread leaders evenly?',
+    title: 'Rebalance queue leaders?',
     about: [
       h(
         'p',
         null,
-        `${count(moves.length, 'queue')} get another leader, each once its next one has everything. Clients stay connected and notice nothing.`,
+        `${count(moves.length, 'queue')} will get a new leader. Each transfer waits until the new leader is in sync. Clients stay connected.`,
       ),
       table(
-        'Moves',
+        'Leader transfers',
         [
           { name: 'Queue', small: true, show: (row) => row.queue },
           { name: 'From', small: true, show: (row) => row.from },
@@ -169,8 +169,8 @@ const rebalance = (moves) =>
         '',
       ),
     ],
-    verb: 'Spread them',
-    done: () => 'Queues are on their way to other leaders',
+    verb: 'Rebalance',
+    done: () => 'Rebalancing started',
     act: () => ask('POST', 'queues/rebalance'),
   });
 
@@ -205,31 +205,41 @@ export default () => ({
       'div',
       { class: 'acts' },
       may.administrate() &&
-        h('button', { disabled: !moves.length, onclick: () => rebalance(moves) }, 'Spread leaders evenly…'),
+        h('button', { disabled: !moves.length, onclick: () => rebalance(moves) }, 'Rebalance leaders…'),
       h(
         'span',
         { class: 'none', role: 'status' },
-        moves.length ? `${count(moves.length, 'queue')} would move.` : 'Leaders are spread as evenly as they can be.',
+        moves.length ? `Rebalancing would move ${count(moves.length, 'queue leader')}.` : 'Queue leaders are balanced.',
       ),
     ),
     table(
       'Nodes',
       [
         { name: 'Node', small: true, show: (row) => h('a', { href: to(['node', row.name]) }, row.name) },
-        { name: 'Is', small: true, show: (row) => h('span', { class: `tag ${word(row)[0]}` }, word(row)[1]) },
+        {
+          name: 'State',
+          small: true,
+          show: (row) => h('span', { class: `tag ${nodeState(row)[0]}` }, nodeState(row)[1]),
+        },
         { name: 'Zone', show: (row) => row.zone || h('span', { class: 'zero' }, '–') },
         { name: 'Version', show: (row) => row.version ?? '–' },
-        { name: 'Leads', number: true, small: true, show: (row) => number(row.leads) },
-        { name: 'Clients', number: true, show: (row) => number(row.sockets_used) },
-        { name: 'Memory', number: true, show: (row) => part(row.mem_used, row.mem_limit) },
+        {
+          name: 'Leaders',
+          hint: 'Number of queues whose leader is on this node',
+          number: true,
+          small: true,
+          show: (row) => number(row.leads),
+        },
+        { name: 'Connections', number: true, show: (row) => number(row.sockets_used) },
+        { name: 'Memory', number: true, show: (row) => memory(row.mem_used, row.mem_limit) },
         { name: 'Disk free', number: true, show: (row) => bytes(row.disk_free) },
         {
-          name: 'Sync',
+          name: 'Disk sync',
           number: true,
-          hint: 'How long a write to the disk takes on average',
+          hint: 'Average time to sync a write to disk',
           show: (row) => (row.io_sync_avg_time ? `${row.io_sync_avg_time.toFixed(1)}\u202fms` : '–'),
         },
-        { name: 'Up for', number: true, show: (row) => (row.uptime ? span(row.uptime / 1000) : '–') },
+        { name: 'Uptime', number: true, show: (row) => (row.uptime ? span(row.uptime / 1000) : '–') },
       ],
       nodes,
       '',
@@ -237,6 +247,6 @@ export default () => ({
   ],
 });
 
-/** So much of a limit. @param {number} used @param {number} limit */
-const part = (used, limit) =>
-  limit ? h('span', { title: `publishers are held back at ${bytes(limit)}` }, bytes(used)) : '–';
+/** Memory usage, with the limit as a tooltip. @param {number} used @param {number} limit */
+const memory = (used, limit) =>
+  limit ? h('span', { title: `Publishers are blocked at ${bytes(limit)}` }, bytes(used)) : '–';

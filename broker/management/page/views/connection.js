@@ -1,4 +1,4 @@
-// One connection, with its channels.
+// One connection and its channels.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -6,6 +6,7 @@ import { h } from '../lib/dom.js';
 import { bytes, moment, number } from '../lib/format.js';
 import { facts, table } from '../lib/list.js';
 import { to } from '../lib/place.js';
+import { may, who } from '../lib/who.js';
 import { COLUMNS } from './channels.js';
 
 /** @param {string} name */
@@ -22,15 +23,11 @@ export default function connection(name) {
       const close = () =>
         dialog.ask({
           title: 'Close this connection?',
-          about: h(
-            'p',
-            null,
-            'What it holds unacknowledged goes back to its queues. Most clients connect again at once.',
-          ),
-          fields: [{ name: 'reason', label: 'What the client is told', value: 'closed by an operator' }],
-          verb: 'Close it',
+          about: h('p', null, 'Unacked messages will be requeued. Most clients reconnect immediately.'),
+          fields: [{ name: 'reason', label: 'Reason sent to the client', value: 'Closed via management page' }],
+          verb: 'Close connection',
           danger: true,
-          done: () => 'The connection is closed',
+          done: () => 'Connection closed',
           act: async ({ reason }) => {
             await ask('DELETE', where, { query: { reason } });
             location.hash = to(['connections']);
@@ -45,7 +42,8 @@ export default function connection(name) {
           ' connected ',
           moment(one.connected_at),
         ),
-        h('div', { class: 'acts' }, h('button', { class: 'risky', onclick: close }, 'Close…')),
+        (may.administrate() || one.user === who.name) &&
+          h('div', { class: 'acts' }, h('button', { class: 'risky', onclick: close }, 'Close connection…')),
         h(
           'div',
           { class: 'card' },
@@ -53,14 +51,14 @@ export default function connection(name) {
             ['User', one.user],
             ['Virtual host', one.vhost],
             ['Node', h('a', { href: to(['node', one.node]) }, one.node)],
-            ['From', one.peer_host ? `${one.peer_host}:${one.peer_port}` : 'within the node'],
+            ['Peer address', one.peer_host ? `${one.peer_host}:${one.peer_port}` : 'internal'],
             ['TLS', one.ssl ? `${one.ssl_protocol}, ${one.ssl_cipher}` : 'no'],
-            ['Login', one.auth_mechanism],
-            ['From client', `${bytes(one.recv_oct)}, ${bytes(one.recv_oct_details?.rate)}/s`],
-            ['To client', `${bytes(one.send_oct)}, ${bytes(one.send_oct_details?.rate)}/s`],
-            ['Heartbeat', one.timeout ? `${one.timeout} s` : 'none'],
-            ['Largest frame', bytes(one.frame_max)],
-            ['Library', [about.product, about.version].filter(Boolean).join(' ') || '–'],
+            ['Authentication', one.auth_mechanism],
+            ['From client', `${bytes(one.recv_oct)} (${bytes(one.recv_oct_details?.rate)}/s)`],
+            ['To client', `${bytes(one.send_oct)} (${bytes(one.send_oct_details?.rate)}/s)`],
+            ['Heartbeat', one.timeout ? `${one.timeout} s` : 'disabled'],
+            ['Frame max', bytes(one.frame_max)],
+            ['Client library', [about.product, about.version].filter(Boolean).join(' ') || '–'],
             ['Platform', about.platform ?? '–'],
           ),
         ),
@@ -72,7 +70,7 @@ export default function connection(name) {
             'Channels',
             COLUMNS.filter((column) => !['User', 'Node'].includes(column.name)),
             channels,
-            'It has no channel open.',
+            'No channels.',
           ),
         ),
       ];

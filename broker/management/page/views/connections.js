@@ -1,25 +1,25 @@
-// All connections of clients.
+// The list of client connections.
 
 import { path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { bytes, moment } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { ofClients, who } from '../lib/who.js';
+import { noClients, who } from '../lib/who.js';
 import { quiet } from './queues.js';
 
 /** @type {import('../lib/list.js').Column[]} */
 const COLUMNS = [
   {
-    name: 'Client',
+    name: 'Name',
     sort: 'name',
     small: true,
     show: (row) => h('a', { href: to(['connection', row.name]), title: row.name }, row.user_provided_name ?? row.name),
   },
   {
-    name: 'From',
+    name: 'Peer address',
     sort: 'peer_host',
-    show: (row) => (row.peer_host ? `${row.peer_host}:${row.peer_port}` : 'within the node'),
+    show: (row) => (row.peer_host ? `${row.peer_host}:${row.peer_port}` : 'internal'),
   },
   { name: 'User', sort: 'user', small: true, show: (row) => row.user },
   { name: 'Virtual host', sort: 'vhost', off: true, show: (row) => row.vhost },
@@ -31,7 +31,7 @@ const COLUMNS = [
   },
   { name: 'TLS', sort: 'ssl', show: (row) => (row.ssl ? row.ssl_protocol : h('span', { class: 'zero' }, 'no')) },
   {
-    name: 'Library',
+    name: 'Client library',
     sort: 'client_properties.product',
     off: true,
     show: (row) => [row.client_properties?.product, ' ', row.client_properties?.version],
@@ -62,8 +62,6 @@ export default () => ({
       answer,
       order: { sort: 'name' },
       key: (row) => row.name,
-      empty: ofClients(
-        'No client is connected. Clients of RabbitMQ connect as they are, to the AMQP address of any node.',
-      ),
+      empty: noClients('connections'),
     }),
 });

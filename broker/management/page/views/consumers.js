@@ -1,11 +1,11 @@
-// All consumers.
+// The list of consumers.
 
 import { path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { number } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { ofClients, who } from '../lib/who.js';
+import { noClients, who } from '../lib/who.js';
 
 /** @type {import('../lib/list.js').Column[]} */
 const COLUMNS = [
@@ -15,7 +15,7 @@ const COLUMNS = [
     small: true,
     show: (row) => h('a', { href: to(['queue', row.queue.vhost, row.queue.name]) }, row.queue.name),
   },
-  { name: 'Tag', sort: 'consumer_tag', show: (row) => h('code', null, row.consumer_tag) },
+  { name: 'Consumer tag', sort: 'consumer_tag', show: (row) => h('code', null, row.consumer_tag) },
   {
     name: 'Channel',
     sort: 'channel_details.name',
@@ -23,12 +23,12 @@ const COLUMNS = [
   },
   { name: 'User', sort: 'channel_details.user', small: true, show: (row) => row.channel_details.user },
   { name: 'Node', sort: 'channel_details.node', show: (row) => row.channel_details.node },
-  { name: 'Acknowledges', show: (row) => (row.ack_required ? 'yes' : 'no') },
+  { name: 'Ack required', show: (row) => (row.ack_required ? 'yes' : 'no') },
   {
     name: 'Prefetch',
     sort: 'prefetch_count',
     number: true,
-    show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'no limit'),
+    show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
   },
 ];
 const FIELDS = ['queue', 'consumer_tag', 'channel_details', 'ack_required', 'prefetch_count'];
@@ -44,6 +44,6 @@ export default () => ({
       answer,
       order: ORDER,
       key: (row) => `${row.channel_details.name} ${row.consumer_tag}`,
-      empty: ofClients('Nobody consumes: messages wait in their queues.'),
+      empty: noClients('consumers'),
     }),
 });

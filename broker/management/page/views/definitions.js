@@ -1,4 +1,4 @@
-// Definitions as one file: what a new broker needs, to keep or to bring from RabbitMQ.
+// Export and import of definitions, in the JSON format that RabbitMQ uses.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -8,7 +8,7 @@ import { who } from '../lib/who.js';
 
 const where = () => (who.vhost ? path`definitions/${who.vhost}` : 'definitions');
 const scope = () =>
-  who.vhost ? `virtual host ${who.vhost}` : 'the whole cluster, with users and their password hashes';
+  who.vhost ? `virtual host ${who.vhost}` : 'the whole cluster, including users and their password hashes';
 
 async function download() {
   const text = JSON.stringify(await get(where()), null, 2);
@@ -36,25 +36,29 @@ function upload() {
   dialog.ask({
     title: 'Import definitions',
     wide: true,
-    about: h('p', null, 'A file of Warren or RabbitMQ. It adds what is missing; what is there already stays as it is.'),
+    about: h(
+      'p',
+      null,
+      'Select a file exported from Warren or RabbitMQ. Missing objects are created; existing objects are not changed.',
+    ),
     fields: [{ name: 'file', label: 'File', kind: 'file', required: true }],
-    verb: 'See what it would do',
-    done: () => 'The definitions are imported',
+    verb: 'Preview import',
+    done: () => 'Definitions imported',
     act: async ({ file }, more) => {
       const body = await file.text();
       if (seen === body) return ask('POST', where(), { body, headers, query: { skip_mistakes: true } });
-      const told = await ask('POST', where(), { body, headers, query: { check: true } });
+      const preview = await ask('POST', where(), { body, headers, query: { check: true } });
       more.replaceChildren(
         h(
           'div',
           { class: 'difference' },
-          h('h3', null, told.changes ? `${count(told.changes, 'change')} would be made` : 'All of it is there already'),
-          remarks('Cannot be imported, and would be left out', told.mistakes),
-          remarks('To know', told.notes),
+          h('h3', null, preview.changes ? `${count(preview.changes, 'change')} will be made` : 'No changes'),
+          remarks('Invalid entries that will be skipped', preview.mistakes),
+          remarks('Notes', preview.notes),
         ),
       );
       seen = body;
-      return { verb: 'Import it' };
+      return { verb: 'Import' };
     },
   });
 }
@@ -70,13 +74,17 @@ export default () => ({
       h(
         'p',
         null,
-        `Users, virtual hosts, permissions, policies, exchanges, queues and bindings as one JSON file, as RabbitMQ has it. No messages. It is about ${scope()}.`,
+        `Definitions are users, virtual hosts, permissions, policies, exchanges, queues and bindings, in RabbitMQ’s JSON format. Messages are not included. Export and import apply to ${scope()}.`,
       ),
       h(
         'div',
         { class: 'acts' },
-        h('button', { class: 'main', onclick: () => dialog.run(download, 'The file is made') }, 'Download'),
-        h('button', { onclick: upload }, 'Import a file…'),
+        h(
+          'button',
+          { class: 'main', onclick: () => dialog.run(download, 'Definitions exported') },
+          'Export definitions',
+        ),
+        h('button', { onclick: upload }, 'Import definitions…'),
       ),
     ),
   ],

@@ -1,14 +1,14 @@
-// One drill: how it goes, and what it has found.
+// One drill run: progress and results.
 
 import { get, path } from '../lib/api.js';
 import { chart } from '../lib/chart.js';
 import { command, h } from '../lib/dom.js';
-import { bytes, moment, number, rate } from '../lib/format.js';
+import { bytes, moment, number, perSecond } from '../lib/format.js';
 import { facts } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { state } from './drills.js';
 
-/** Milliseconds over which the rates of the chart are measured. */
+/** The interval over which the chart's rates are computed, in milliseconds. */
 const STEP = 250;
 
 /** @param {any} record @param {'confirmed' | 'delivered'} key @returns {import('../lib/chart.js').Point[]} */
@@ -38,19 +38,19 @@ const tile = (name, value, more) =>
 
 /** @param {any} record */
 function verdict({ state: how, error, report }) {
-  const [tone, says] = {
-    running: ['looking', 'It is running…'],
+  const [tone, title] = {
+    running: ['looking', 'Running…'],
     passed: [
       'well',
-      report?.lost_as_told ? 'Passed: no more was lost than the policy allows' : 'Passed: nothing was lost',
+      report?.lost_as_told ? 'Passed: message loss was within the policy’s limits' : 'Passed: no messages lost',
     ],
     failed: ['bad', 'Failed'],
-  }[/** @type {string} */ (how)] ?? ['warn', 'It did not come to its end'];
+  }[/** @type {string} */ (how)] ?? ['warn', 'The drill did not finish'];
   const failures = report?.failures ?? [];
   return h(
     'section',
     { class: `verdict ${tone}`, role: 'status' },
-    h('h2', null, says),
+    h('h2', null, title),
     error && h('p', null, error),
     failures.length > 0 &&
       h(
@@ -67,33 +67,38 @@ const found = (report) => [
     'div',
     { class: 'tiles' },
     tile('Confirmed', number(report.confirmed), `of ${number(report.attempted)} published`),
-    tile('Lost', number(report.lost + report.lost_as_told), 'confirmed, never delivered'),
-    tile('Duplicated', number(report.duplicated), 'without a lost connection'),
-    tile('Longest wait', time(report.longest_confirm_gap_ms), 'for a confirm, at a healthy node'),
-    tile('In sync again', time(report.back_in_sync_ms), 'after the last repair'),
+    tile('Lost', number(report.lost + report.lost_as_told), 'confirmed but not delivered'),
+    tile('Duplicated', number(report.duplicated), 'not caused by a reconnect'),
+    tile(
+      'Longest confirm gap',
+      time(report.longest_confirm_gap_ms),
+      report.steady ? 'on an unaffected node' : 'on a faulted node',
+    ),
+    tile('Time to resync', time(report.back_in_sync_ms), 'after the last fault ended'),
   ),
   h(
     'details',
     { class: 'card' },
-    h('summary', null, 'All that was counted'),
+    h('summary', null, 'Full report'),
     facts(
       ['Queue', report.queue],
-      ['Led by', `${report.roles.leader}, in the end by ${report.leader ?? 'nobody'}`],
+      ['Initial leader', report.roles.leader],
+      ['Final leader', report.leader ?? 'none'],
       ['Delivered', number(report.delivered)],
-      ['Refused', number(report.refused)],
+      ['Nacked', number(report.refused)],
       ['Out of order', number(report.out_of_order)],
-      ['Marked as redelivered', number(report.redelivered)],
-      ['Duplicated after a lost connection', number(report.duplicated_by_reconnect)],
-      ['Duplicated after an unclean takeover', number(report.duplicated_by_takeover)],
-      ['Connections lost at healthy nodes', number(report.steady_connections_lost)],
-      ['Connections lost at hurt nodes', number(report.hurt_connections_lost)],
-      ['Longest wait for a confirm at a hurt node', time(report.longest_confirm_gap_of_hurt_client_ms)],
-      ['Longest wait for a delivery', time(report.longest_delivery_gap_ms)],
-      ['In sync after the first fault', time(report.back_in_sync_since_fault_ms)],
-      ['Confirmed before', `${number(report.confirmed_per_second.before)}/s`],
-      ['Confirmed while copies caught up', `${number(report.confirmed_per_second.catching_up)}/s`],
-      ['Confirmed afterwards', `${number(report.confirmed_per_second.after)}/s`],
-      report.most_memory && ['Most memory of a node', bytes(report.most_memory)],
+      ['Redelivered', number(report.redelivered)],
+      ['Duplicates after a reconnect', number(report.duplicated_by_reconnect)],
+      ['Duplicates after an unclean failover', number(report.duplicated_by_takeover)],
+      ['Connections lost on unaffected nodes', number(report.steady_connections_lost)],
+      ['Connections lost on faulted nodes', number(report.hurt_connections_lost)],
+      ['Longest confirm gap on a faulted node', time(report.longest_confirm_gap_of_hurt_client_ms)],
+      ['Longest delivery gap', time(report.longest_delivery_gap_ms)],
+      ['Time from first fault to resync', time(report.back_in_sync_since_fault_ms)],
+      ['Confirm rate before the fault', `${number(report.confirmed_per_second.before)}/s`],
+      ['Confirm rate during resync', `${number(report.confirmed_per_second.catching_up)}/s`],
+      ['Confirm rate after resync', `${number(report.confirmed_per_second.after)}/s`],
+      report.most_memory && ['Peak node memory', bytes(report.most_memory)],
     ),
   ),
 ];
@@ -105,7 +110,7 @@ export default function drill(id) {
     every: 1,
     load: async () => {
       const record = await get(path`drills/${id}`);
-      // What is over does not change.
+      // A finished run no longer changes.
       view.every = record.state === 'running' ? 1 : 3600;
       return record;
     },
@@ -114,7 +119,7 @@ export default function drill(id) {
         at: record.since + mark.at,
         what: mark.what,
       }));
-      // The chart has the numbers of what was done to nodes.
+      // Faults are numbered as in the chart. The remaining log lines are merged in without numbers.
       const notes = record.told.filter(
         (/** @type {any} */ one) =>
           one.what !== 'all replicas are in sync' && !marks.some((/** @type {any} */ mark) => mark.what === one.what),
@@ -131,17 +136,17 @@ export default function drill(id) {
         record.report && found(record.report),
         record.watch.moments.length > 0 &&
           chart(
-            'Messages a second',
+            'Message rates',
             [
-              { name: 'confirmed', colour: 3, points: flow(record, 'confirmed'), show: rate },
-              { name: 'delivered', colour: 4, points: flow(record, 'delivered'), show: rate },
+              { name: 'Confirmed', color: 3, points: flow(record, 'confirmed'), show: perSecond },
+              { name: 'Delivered', color: 4, points: flow(record, 'delivered'), show: perSecond },
             ],
             marks,
           ),
         h(
           'section',
           null,
-          h('h2', null, 'What was done'),
+          h('h2', null, 'Steps'),
           h(
             'ol',
             { class: 'way' },
@@ -164,7 +169,7 @@ export default function drill(id) {
             'p',
             { class: 'none' },
             h('a', { href: to(['drills']) }, 'All drills'),
-            ' · the same from a terminal: ',
+            ' · Run from a terminal: ',
             command(`warren drill ${record.drill}`),
           ),
       ];

@@ -1,4 +1,4 @@
-// Drills: what a failure costs, tried on a test cluster.
+// The list of drills, which inject faults into a test cluster, and their recent runs.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -17,7 +17,7 @@ export const state = (run) => h('span', { class: `tag ${TONES[run.state] ?? ''}`
 /** @param {any} drill */
 const start = (drill) =>
   dialog.ask({
-    title: `Start ${drill.drill}?`,
+    title: `Start drill ${drill.drill}?`,
     about: [
       h('p', null, drill.about),
       h(
@@ -28,14 +28,14 @@ const start = (drill) =>
       h(
         'p',
         null,
-        'Meanwhile two clients publish to a queue of the drill’s own and one consumes, as fast as 4 000 messages a second. ',
-        h('b', null, 'Whatever else is on this cluster goes through the same.'),
-        ' If it takes this page’s node, the page goes on with another one.',
+        'During the drill, two publishers and one consumer use a dedicated queue at up to 4 000 messages per second. ',
+        h('b', null, 'The faults also affect all other clients and queues on this cluster.'),
+        ' If the drill stops the node that serves this page, the page switches to another node.',
       ),
     ],
-    verb: 'Start it',
+    verb: 'Start drill',
     danger: true,
-    done: () => `${drill.drill} has begun`,
+    done: () => `Drill ${drill.drill} started`,
     act: async () => {
       const { id } = await ask('POST', path`drills/${drill.drill}`);
       location.hash = to(['drill', String(id)]);
@@ -49,33 +49,33 @@ const here = ({ drills, runs }) => {
     h(
       'section',
       null,
-      h('h2', null, 'Lately'),
+      h('h2', null, 'Recent runs'),
       table(
-        'Lately',
+        'Recent runs',
         [
           { name: 'Started', small: true, show: (run) => moment(run.id) },
           { name: 'Drill', small: true, show: (run) => h('a', { href: to(['drill', String(run.id)]) }, run.drill) },
-          { name: 'What happens', text: true, show: (run) => run.about },
-          { name: 'Outcome', small: true, show: state },
+          { name: 'Description', text: true, show: (run) => run.about },
+          { name: 'Result', small: true, show: state },
         ],
         runs,
-        'None was started yet.',
+        'No drills have been run.',
       ),
     ),
     h(
       'section',
       null,
-      h('h2', null, 'To start'),
+      h('h2', null, 'Available drills'),
       table(
-        'To start',
+        'Available drills',
         [
           { name: 'Drill', small: true, show: (drill) => drill.drill },
           {
-            name: 'What happens',
+            name: 'Description',
             text: true,
             show: (drill) => [
               drill.about,
-              drill.cannot && h('p', { class: 'zero' }, `Not on this cluster: ${drill.cannot}.`),
+              drill.cannot && h('p', { class: 'zero' }, `Not available on this cluster: ${drill.cannot}.`),
             ],
           },
           {
@@ -102,7 +102,7 @@ export default () => ({
     h(
       'p',
       { class: 'none' },
-      'A drill hurts a cluster under load and accounts for every message: lost, duplicated, and how long clients had to wait.',
+      'A drill injects faults into a cluster under load. It reports lost and duplicated messages and how long clients were blocked.',
     ),
     view.folder
       ? here(view)
@@ -112,10 +112,10 @@ export default () => ({
           h(
             'p',
             null,
-            'This is no test cluster, so nothing can be hurt from here. Each drill makes three nodes of its own on any machine with Warren, and takes them away again:',
+            'Drills cannot be started here because this is not a test cluster. This command runs a drill on a temporary three-node cluster, on any machine with Warren installed:',
           ),
           command('warren drill kill-leader'),
-          h('p', null, 'Or make a test cluster that stays. Its page has a button for each drill:'),
+          h('p', null, 'To start drills from the management page, create a persistent test cluster:'),
           command('warren cluster up --data test-cluster'),
         ),
   ],

@@ -1,33 +1,34 @@
-// One exchange: what is bound to it, and to what it is bound.
+// One exchange: rates, bindings and scheduled messages.
 
-import { ask, get, path } from '../lib/api.js';
+import { ask, get, or, path } from '../lib/api.js';
 import { bind, bindings, shownArguments } from '../lib/bindings.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, moment, number, rate } from '../lib/format.js';
+import { bytes, count, moment, number, perSecond } from '../lib/format.js';
 import { facts, table } from '../lib/list.js';
 import { publish } from '../lib/messages.js';
 import { to } from '../lib/place.js';
+import { may, readOnly } from '../lib/who.js';
 import { names } from './queues.js';
 
-/** Messages that wait for their time, the next first. @param {string} where @param {any} page */
+/** The scheduled messages, ordered by due time. @param {string} where @param {any} page */
 function scheduled(where, { messages, next }) {
   const at = (/** @type {any} */ row) => `${where}/scheduled/${encodeURIComponent(row.id)}`;
   const cancel = (/** @type {any} */ row) =>
     dialog.ask({
-      title: `Cancel ${row.id}?`,
-      about: h('p', null, 'The message is gone for good, and nobody gets it.'),
-      verb: 'Cancel it',
+      title: `Cancel delivery of ${row.id}?`,
+      about: h('p', null, 'The message will be permanently deleted without being delivered.'),
+      verb: 'Cancel delivery',
       danger: true,
-      done: () => `${row.id} is cancelled`,
+      done: () => `Delivery of ${row.id} canceled`,
       act: () => ask('DELETE', at(row)),
     });
-  const move = (/** @type {any} */ row) =>
+  const reschedule = (/** @type {any} */ row) =>
     dialog.ask({
-      title: `Another time for ${row.id}`,
-      fields: [{ name: 'seconds', label: 'Seconds from now', kind: 'number', required: true, value: 60 }],
-      verb: 'Move it',
-      done: () => `${row.id} has another time`,
+      title: `Reschedule ${row.id}`,
+      fields: [{ name: 'seconds', label: 'Delay from now (seconds)', kind: 'number', required: true, value: 60 }],
+      verb: 'Reschedule',
+      done: () => `Message ${row.id} rescheduled`,
       act: ({ seconds }) => ask('PUT', at(row), { body: { delay: Math.round(seconds * 1000) } }),
     });
   return h(
@@ -36,15 +37,13 @@ function scheduled(where, { messages, next }) {
     h(
       'h2',
       null,
-      next
-        ? `Waits for its time (the next ${number(messages.length)})`
-        : `Waits for its time (${number(messages.length)})`,
+      next ? `Scheduled messages (next ${number(messages.length)})` : `Scheduled messages (${number(messages.length)})`,
     ),
     table(
-      'Scheduled',
+      'Scheduled messages',
       [
         { name: 'Due', small: true, show: (row) => moment(row.due) },
-        { name: 'Message id', small: true, show: (row) => row.id ?? h('span', { class: 'zero' }, 'none') },
+        { name: 'Message ID', small: true, show: (row) => row.id ?? h('span', { class: 'zero' }, 'none') },
         { name: 'Routing key', show: (row) => h('code', null, row.routing_key) },
         { name: 'Size', number: true, show: (row) => bytes(row.payload_bytes) },
         {
@@ -53,13 +52,13 @@ function scheduled(where, { messages, next }) {
           small: true,
           show: (row) =>
             row.id && [
-              h('button', { class: 'quiet', onclick: () => move(row) }, 'Move…'),
+              h('button', { class: 'quiet', onclick: () => reschedule(row) }, 'Reschedule…'),
               h('button', { class: 'quiet', onclick: () => cancel(row) }, 'Cancel…'),
             ],
         },
       ],
       messages,
-      'Nothing waits. A publisher says with the header x-delay how many milliseconds a message is to wait.',
+      'No scheduled messages. Publishers set the delay in milliseconds with the x-delay header.',
     ),
   );
 }
@@ -76,22 +75,23 @@ export default function exchange(vhost, name) {
         isDefault ? [] : get(`${where}/bindings/source`),
         isDefault ? [] : get(`${where}/bindings/destination`),
       ]);
-      const waits = one.type === 'x-delayed-message' ? await get(`${where}/scheduled`, { count: 50 }) : null;
-      return { one, out, into, waits };
+      const isDelayed = one.type === 'x-delayed-message';
+      const delayed = isDelayed && may.use(vhost) ? await or(get(`${where}/scheduled`, { count: 50 }), null) : null;
+      return { one, out, into, delayed };
     },
-    show: (/** @type {any} */ { one, out, into, waits }) => {
+    show: (/** @type {any} */ { one, out, into, delayed }) => {
       const remove = () =>
         dialog.destroy({
-          title: `Delete ${name}?`,
-          costs: h(
+          title: `Delete exchange ${name}?`,
+          consequences: h(
             'p',
             null,
             h('b', null, count(out.length, 'binding')),
-            ' go with it. Whoever publishes to it gets an error and loses its channel.',
+            ' will be deleted with the exchange. Publishing to a deleted exchange closes the channel with an error.',
           ),
           name,
-          verb: 'Delete it',
-          done: `${name} is deleted`,
+          verb: 'Delete exchange',
+          done: `Exchange ${name} deleted`,
           act: async () => {
             await ask('DELETE', where);
             location.hash = to(['exchanges']);
@@ -101,34 +101,43 @@ export default function exchange(vhost, name) {
         h(
           'p',
           { class: 'sub' },
-          `${one.type} exchange in ${vhost}`,
-          one.durable ? '' : ' · not durable',
+          `${one.type} exchange in virtual host ${vhost}`,
+          one.durable ? '' : ' · transient',
           one.internal ? ' · internal' : '',
         ),
-        h(
-          'div',
-          { class: 'acts' },
-          !one.internal && h('button', { class: 'main', onclick: () => publish(vhost, name, '') }, 'Publish…'),
-          !isDefault && !name.startsWith('amq.') && h('button', { class: 'risky apart', onclick: remove }, 'Delete…'),
-        ),
+        !may.use(vhost)
+          ? readOnly()
+          : h(
+              'div',
+              { class: 'acts' },
+              !one.internal &&
+                h('button', { class: 'main', onclick: () => publish(vhost, name, '') }, 'Publish message…'),
+              !isDefault &&
+                !name.startsWith('amq.') &&
+                h('button', { class: 'risky apart', onclick: remove }, 'Delete…'),
+            ),
         h(
           'div',
           { class: 'card' },
           facts(
             [
-              'In',
-              `${rate(one.message_stats?.publish_in_details.rate)}/s, ${number(one.message_stats?.publish_in ?? 0)} in all`,
+              'Message rate in',
+              `${perSecond(one.message_stats?.publish_in_details.rate)} (${number(one.message_stats?.publish_in ?? 0)} total)`,
             ],
             [
-              'Out',
-              `${rate(one.message_stats?.publish_out_details.rate)}/s, ${number(one.message_stats?.publish_out ?? 0)} in all`,
+              'Message rate out',
+              `${perSecond(one.message_stats?.publish_out_details.rate)} (${number(one.message_stats?.publish_out ?? 0)} total)`,
             ],
             ['Policy', one.policy ?? 'none'],
             ['Arguments', shownArguments(one.arguments) || 'none'],
           ),
         ),
         isDefault
-          ? h('p', { class: 'none' }, 'Every queue is bound to it by its name, always.')
+          ? h(
+              'p',
+              { class: 'none' },
+              'Every queue is implicitly bound to the default exchange, with its name as the routing key.',
+            )
           : [
               h(
                 'section',
@@ -136,18 +145,24 @@ export default function exchange(vhost, name) {
                 h(
                   'div',
                   { class: 'heading' },
-                  h('h2', null, `Goes to (${number(out.length)})`),
-                  h('button', { onclick: async () => bind(vhost, { source: name }, await names(vhost)) }, 'Bind…'),
+                  h('h2', null, `Outgoing bindings (${number(out.length)})`),
+                  may.use(vhost) &&
+                    h(
+                      'button',
+                      { onclick: async () => bind(vhost, { source: name }, await names(vhost)) },
+                      'Add binding…',
+                    ),
                 ),
-                bindings(
-                  out,
-                  'destination',
-                  'Nothing is bound: messages are returned to their sender or dropped. Bind a queue.',
-                ),
+                bindings(out, 'destination', 'No bindings. Messages published to this exchange are unroutable.'),
               ),
-              waits && scheduled(where, waits),
+              delayed && scheduled(where, delayed),
               into.length > 0 &&
-                h('section', null, h('h2', null, `Comes from (${number(into.length)})`), bindings(into, 'source', '')),
+                h(
+                  'section',
+                  null,
+                  h('h2', null, `Incoming bindings (${number(into.length)})`),
+                  bindings(into, 'source', ''),
+                ),
             ],
       ];
     },

@@ -1,23 +1,23 @@
-// All exchanges.
+// The list of exchanges.
 
 import { ask, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { rate } from '../lib/format.js';
+import { perSecond } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { vhostForNew, who } from '../lib/who.js';
+import { may, vhostField, vhostForNew, who } from '../lib/who.js';
 import { quiet } from './queues.js';
 
 /** @type {[string, string][]} */
 const TYPES = [
-  ['direct', 'direct: to queues bound with the same key'],
-  ['topic', 'topic: to queues whose pattern fits the key'],
-  ['fanout', 'fanout: to every queue that is bound'],
-  ['headers', 'headers: to queues whose arguments fit the headers'],
-  ['x-consistent-hash', 'x-consistent-hash: spread over queues by a hash'],
-  ['x-random', 'x-random: to one queue by chance'],
-  ['x-delayed-message', 'x-delayed-message: later, as the header x-delay says'],
+  ['direct', 'direct: exact routing key match'],
+  ['topic', 'topic: routing key pattern match'],
+  ['fanout', 'fanout: all bound queues'],
+  ['headers', 'headers: header match'],
+  ['x-consistent-hash', 'x-consistent-hash: one queue, chosen by hash'],
+  ['x-random', 'x-random: one queue, chosen at random'],
+  ['x-delayed-message', 'x-delayed-message: delayed by the x-delay header'],
 ];
 
 /** @type {import('../lib/list.js').Column[]} */
@@ -30,7 +30,7 @@ const COLUMNS = [
       h(
         'a',
         { href: to(['exchange', row.vhost, row.name || 'amq.default']), title: row.name },
-        row.name || '(default)',
+        row.name || '(AMQP default)',
       ),
   },
   { name: 'Virtual host', sort: 'vhost', off: true, show: (row) => row.vhost },
@@ -38,8 +38,8 @@ const COLUMNS = [
   {
     name: 'Features',
     show: (row) => [
-      !row.durable && h('span', { class: 'tag' }, 'not durable'),
-      row.auto_delete && h('span', { class: 'tag' }, 'goes with its last binding'),
+      !row.durable && h('span', { class: 'tag' }, 'transient'),
+      row.auto_delete && h('span', { class: 'tag' }, 'auto-delete'),
       row.internal && h('span', { class: 'tag' }, 'internal'),
       Object.keys(row.arguments).length > 0 &&
         h('span', { class: 'tag', title: JSON.stringify(row.arguments) }, 'arguments'),
@@ -47,47 +47,52 @@ const COLUMNS = [
   },
   { name: 'Policy', sort: 'policy', off: true, show: (row) => row.policy ?? h('span', { class: 'zero' }, '–') },
   {
-    name: 'In /s',
+    name: 'Message rate in',
     sort: 'message_stats.publish_in_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.publish_in_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.publish_in_details.rate, perSecond),
   },
   {
-    name: 'Out /s',
+    name: 'Message rate out',
     sort: 'message_stats.publish_out_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.publish_out_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.publish_out_details.rate, perSecond),
   },
 ];
 
 const add = () =>
   dialog.ask({
-    title: 'New exchange',
+    title: 'Add exchange',
     fields: [
       { name: 'name', label: 'Name', required: true },
-      who.vhosts.length > 1 && {
-        name: 'vhost',
-        label: 'Virtual host',
-        kind: 'select',
-        options: who.vhosts,
-        value: vhostForNew(),
-      },
+      vhostField(),
       { name: 'type', label: 'Type', kind: 'select', options: TYPES },
-      { name: 'durable', label: 'Survives a restart of all nodes', kind: 'check', value: true },
-      { name: 'auto_delete', label: 'Goes with its last binding', kind: 'check' },
-      { name: 'internal', label: 'Only other exchanges may send to it', kind: 'check' },
+      {
+        name: 'durable',
+        label: 'Durable',
+        hint: 'The exchange survives a restart of all nodes.',
+        kind: 'check',
+        value: true,
+      },
+      {
+        name: 'auto_delete',
+        label: 'Auto-delete',
+        hint: 'The exchange is deleted when its last binding is removed.',
+        kind: 'check',
+      },
+      { name: 'internal', label: 'Internal', hint: 'Clients cannot publish directly to the exchange.', kind: 'check' },
       {
         name: 'arguments',
         label: 'Arguments',
         kind: 'pairs',
         options: [
-          ['alternate-exchange', 'Where messages go that no queue wants'],
-          ['x-delayed-type', 'The type by which a delayed-message exchange routes'],
+          ['alternate-exchange', 'Exchange for unroutable messages'],
+          ['x-delayed-type', 'Routing type of a delayed-message exchange, such as direct'],
         ],
       },
     ],
-    verb: 'Make it',
-    done: ({ name }) => `Exchange ${name} is there`,
+    verb: 'Add exchange',
+    done: ({ name }) => `Exchange ${name} added`,
     act: async ({ name, vhost = vhostForNew(), ...rest }) => {
       await ask('PUT', path`exchanges/${vhost}/${name}`, { body: rest });
       location.hash = to(['exchange', vhost, name]);
@@ -104,7 +109,7 @@ export default () => ({
       answer,
       order: { sort: 'name' },
       key: (row) => `${row.vhost}/${row.name}`,
-      tools: h('button', { class: 'main', onclick: add }, 'New exchange'),
-      empty: 'You may enter no virtual host: ask an administrator for permissions.',
+      tools: may.create() && h('button', { class: 'main', onclick: add }, 'Add exchange…'),
+      empty: 'You have no access to any virtual host. Ask an administrator for permissions.',
     }),
 });

@@ -1,15 +1,15 @@
-// Shovels, federation and other sites: what moves, what waits, and why something does not.
+// Shovels, federation links and remote sites: state, throughput, lag and errors.
 
-import { ask, get, or, path } from '../lib/api.js';
+import { ask, get, localUri, or, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { count, moment, number, rate } from '../lib/format.js';
+import { count, moment, number, perSecond } from '../lib/format.js';
 import { table } from '../lib/list.js';
-import { may, vhostForNew, who } from '../lib/who.js';
+import { may, vhostField, vhostForNew } from '../lib/who.js';
 import { quiet } from './queues.js';
 
 /** @type {import('../lib/list.js').Column[]} */
-const MOVES = [
+const STATUS = [
   {
     name: 'State',
     small: true,
@@ -23,13 +23,13 @@ const MOVES = [
         row.state,
       ),
   },
-  { name: 'Moved', number: true, show: (row) => number(row.moved) },
-  { name: '/s', number: true, show: (row) => quiet(row.rate, rate) },
+  { name: 'Transferred', number: true, show: (row) => number(row.moved) },
+  { name: 'Rate', number: true, show: (row) => quiet(row.rate, perSecond) },
   {
-    name: 'Waits',
+    name: 'Lag',
     number: true,
     small: true,
-    hint: 'Messages at the source or on their way',
+    hint: 'Messages at the source or in flight',
     show: (row) => number(row.lag),
   },
   { name: 'Node', show: (row) => row.node },
@@ -45,7 +45,7 @@ const end = (row, end) =>
   h(
     'span',
     { title: row[`${end}_uri`] },
-    row[`${end}_queue`] ?? row[`${end}_exchange`] ?? 'as it came',
+    row[`${end}_queue`] ?? row[`${end}_exchange`] ?? '(original exchange)',
     ' ',
     h(
       'small',
@@ -56,83 +56,83 @@ const end = (row, end) =>
     ),
   );
 
-/** @param {string} what @param {string} where @param {string} costs */
-const remove = (what, where, costs) =>
+/** @param {string} kind @param {string} name @param {string} where @param {string} consequences */
+const remove = (kind, name, where, consequences) =>
   dialog.ask({
-    title: `Remove ${what}?`,
-    about: h('p', null, costs),
-    verb: 'Remove',
+    title: `Delete ${kind.toLowerCase()} ${name}?`,
+    about: h('p', null, consequences),
+    verb: `Delete ${kind.toLowerCase()}`,
     danger: true,
-    done: () => `${what} is gone`,
+    done: () => `${kind} ${name} deleted`,
     act: () => ask('DELETE', where),
   });
 
-/** It connects anew, which helps if the other end has changed. @param {string} name @param {string} where */
+/** Reconnects a link, for example after the remote broker has changed. @param {string} name @param {string} where */
 const restart = (name, where) =>
   h(
     'button',
     {
       class: 'quiet',
-      onclick: () => dialog.run(() => ask('DELETE', `${where}/restart`), `${name} connects anew`),
+      onclick: () => dialog.run(() => ask('DELETE', `${where}/restart`), `Restarting ${name}`),
     },
     'Restart',
   );
 
-const vhostField = () =>
-  who.vhosts.length > 1 && {
-    name: 'vhost',
-    label: 'Virtual host',
-    kind: /** @type {'select'} */ ('select'),
-    options: who.vhosts,
-    value: vhostForNew(),
-  };
+const URI_HINT = 'amqp://user:password@host/vhost. Leave empty for the shovel’s own virtual host.';
 
 const addShovel = () =>
   dialog.ask({
-    title: 'New shovel',
+    title: 'Add shovel',
     about: h(
       'p',
       null,
-      'It takes messages from one place and publishes them in another, until you remove it. None is lost on the way.',
+      'A shovel consumes messages from a source and publishes them to a destination until you delete it. With the default ack-mode, no messages are lost.',
     ),
     fields: [
       { name: 'name', label: 'Name', required: true },
       vhostField(),
-      { name: 'src', label: 'From the queue', hint: 'Or an exchange: leave it empty and say src-exchange below.' },
+      {
+        name: 'src',
+        label: 'Source queue',
+        hint: 'To use an exchange, leave this empty and set src-exchange under Options.',
+      },
       {
         name: 'srcUri',
-        label: 'of the broker',
-        value: 'amqp:///',
+        label: 'Source URI',
         code: true,
-        hint: 'amqp://user:password@host/vhost; without a host it is this cluster',
+        hint: URI_HINT,
       },
-      { name: 'dest', label: 'To the queue', hint: 'Or an exchange: leave it empty and say dest-exchange below.' },
-      { name: 'destUri', label: 'of the broker', value: 'amqp:///', code: true },
+      {
+        name: 'dest',
+        label: 'Destination queue',
+        hint: 'To use an exchange, leave this empty and set dest-exchange under Options.',
+      },
+      { name: 'destUri', label: 'Destination URI', code: true, hint: URI_HINT },
       {
         name: 'more',
-        label: 'More',
+        label: 'Options',
         kind: 'pairs',
         options: [
-          ['src-exchange', 'the exchange to take messages from, instead of a queue'],
-          ['src-exchange-key', 'its routing key'],
-          ['dest-exchange', 'the exchange to publish to, instead of a queue'],
-          ['dest-exchange-key', 'the routing key there; without it each message keeps its own'],
-          ['src-delete-after', 'queue-length: it goes when it has moved what was there; or a number of messages'],
-          ['src-prefetch-count', 'messages on their way at most'],
-          ['ack-mode', 'on-confirm loses nothing; on-publish and no-ack are faster'],
-          ['reconnect-delay', 'seconds before it tries again'],
+          ['src-exchange', 'Source exchange, instead of a queue'],
+          ['src-exchange-key', 'Binding key for the source exchange'],
+          ['dest-exchange', 'Destination exchange, instead of a queue'],
+          ['dest-exchange-key', 'Routing key at the destination. Defaults to the original key.'],
+          ['src-delete-after', 'Delete the shovel after this number of messages, or after the initial queue-length'],
+          ['src-prefetch-count', 'Maximum number of messages in flight'],
+          ['ack-mode', 'on-confirm (default), or on-publish or no-ack, which are faster but can lose messages'],
+          ['reconnect-delay', 'Seconds to wait before reconnecting'],
         ],
       },
     ],
-    verb: 'Start it',
-    done: ({ name }) => `Shovel ${name} starts`,
+    verb: 'Add shovel',
+    done: ({ name }) => `Shovel ${name} added`,
     act: ({ name, vhost = vhostForNew(), src, srcUri, dest, destUri, more }) =>
       ask('PUT', path`parameters/shovel/${vhost}/${name}`, {
         body: {
           value: {
-            'src-uri': srcUri,
+            'src-uri': srcUri || localUri(vhost),
             ...(src && { 'src-queue': src }),
-            'dest-uri': destUri,
+            'dest-uri': destUri || localUri(vhost),
             ...(dest && { 'dest-queue': dest }),
             ...more,
           },
@@ -142,20 +142,20 @@ const addShovel = () =>
 
 const addUpstream = () =>
   dialog.ask({
-    title: 'New upstream',
+    title: 'Add upstream',
     about: h(
       'p',
       null,
-      'Another broker to take messages from. A policy with ',
+      'An upstream is a remote broker to receive messages from. A policy with ',
       h('code', null, 'federation-upstream'),
-      ' says which exchanges and queues do.',
+      ' selects the exchanges and queues to federate.',
     ),
     fields: [
       { name: 'name', label: 'Name', required: true },
       vhostField(),
       {
         name: 'uri',
-        label: 'Address',
+        label: 'URI',
         required: true,
         code: true,
         value: 'amqp://',
@@ -163,17 +163,17 @@ const addUpstream = () =>
       },
       {
         name: 'more',
-        label: 'More',
+        label: 'Options',
         kind: 'pairs',
         options: [
-          ['expires', 'milliseconds that it keeps messages for us while we are away'],
-          ['max-hops', 'how often a message may be handed on'],
-          ['prefetch-count', 'messages on their way at most'],
+          ['expires', 'Milliseconds for which the upstream retains messages while the link is down'],
+          ['max-hops', 'Maximum number of federation links that a message can traverse'],
+          ['prefetch-count', 'Maximum number of messages in flight'],
         ],
       },
     ],
-    verb: 'Add it',
-    done: ({ name }) => `Upstream ${name} is there`,
+    verb: 'Add upstream',
+    done: ({ name }) => `Upstream ${name} added`,
     act: ({ name, vhost = vhostForNew(), uri, more }) =>
       ask('PUT', path`parameters/federation-upstream/${vhost}/${name}`, { body: { value: { uri, ...more } } }),
   });
@@ -184,29 +184,29 @@ function sites(view) {
   const drain = () =>
     dialog.destroy({
       title: 'Drain this site?',
-      costs: h(
+      consequences: h(
         'p',
         null,
-        h('b', null, 'All clients here are disconnected'),
-        ' and told to go to the other sites, which take over what waits for them. It lasts until you end it.',
+        h('b', null, 'All clients of this site will be disconnected'),
+        ' and directed to the other sites, which take over the pending messages. The site stays drained until you undrain it.',
       ),
       name: view.site,
-      verb: 'Drain the site',
-      done: 'The site is draining',
+      verb: 'Drain site',
+      done: 'Draining the site',
       act: () => ask('PUT', 'sites/drain'),
     });
   const lost = (/** @type {any} */ site) =>
     dialog.destroy({
-      title: `Give ${site} up for lost?`,
-      costs: h(
+      title: `Mark site ${site} as lost?`,
+      consequences: h(
         'p',
         null,
-        'What it was given is for consumers here again. ',
-        h('b', null, 'If it still runs, messages are handed out twice.'),
+        'Messages that were handed to that site become available to local consumers again. ',
+        h('b', null, 'If the site is still running, these messages will be delivered twice.'),
       ),
       name: site,
-      verb: 'Give it up',
-      done: `${site} is given up`,
+      verb: 'Mark as lost',
+      done: `Site ${site} marked as lost`,
       act: () => ask('PUT', path`sites/${site}/lost`),
     });
   const rows = view.sites.map((/** @type {any} */ site) => ({
@@ -221,15 +221,15 @@ function sites(view) {
     h(
       'div',
       { class: 'heading' },
-      h('h2', null, `Sites: this is ${view.site}`),
+      h('h2', null, `Sites (local site: ${view.site})`),
       h('span', { class: `tag ${view.state === 'active' ? 'well' : 'warn'}` }, view.state),
       may.administrate() &&
         (view.state === 'active'
           ? h('button', { class: 'risky', onclick: drain }, 'Drain this site…')
           : h(
               'button',
-              { onclick: () => dialog.run(() => ask('DELETE', 'sites/drain'), 'This site takes clients again') },
-              'Take clients again',
+              { onclick: () => dialog.run(() => ask('DELETE', 'sites/drain'), 'Site undrained') },
+              'Undrain this site',
             )),
     ),
     table(
@@ -238,17 +238,17 @@ function sites(view) {
         { name: 'Site', small: true, show: (row) => row.site },
         { name: 'Virtual host', show: (row) => row.vhost },
         {
-          name: 'Its link',
+          name: 'Link',
           small: true,
           show: (row) =>
-            h('span', { class: `tag ${row.linked ? 'well' : 'bad'}` }, row.linked ? 'connected' : 'not connected'),
+            h('span', { class: `tag ${row.linked ? 'well' : 'bad'}` }, row.linked ? 'connected' : 'disconnected'),
         },
-        { name: 'Waits for it', number: true, small: true, show: (row) => number(row.lag) },
+        { name: 'Outbound lag', number: true, small: true, show: (row) => number(row.lag) },
         {
-          name: 'Comes from it /s',
+          name: 'Inbound rate',
           number: true,
           show: (row) =>
-            rate(row.inbound.reduce((/** @type {number} */ sum, /** @type {any} */ link) => sum + link.rate, 0)),
+            perSecond(row.inbound.reduce((/** @type {number} */ sum, /** @type {any} */ link) => sum + link.rate, 0)),
         },
         { name: 'Last error', text: true, show: (row) => row.error },
         {
@@ -262,15 +262,15 @@ function sites(view) {
                   {
                     class: 'quiet',
                     onclick: () =>
-                      dialog.run(() => ask('DELETE', path`sites/${row.site}/lost`), `${row.site} is taken back`),
+                      dialog.run(() => ask('DELETE', path`sites/${row.site}/lost`), `Site ${row.site} readmitted`),
                   },
-                  'Take it back',
+                  'Readmit',
                 )
-              : !row.linked && h('button', { class: 'quiet', onclick: () => lost(row.site) }, 'Give it up')),
+              : !row.linked && h('button', { class: 'quiet', onclick: () => lost(row.site) }, 'Mark as lost…')),
         },
       ],
       rows,
-      'There are no other sites.',
+      'No remote sites.',
     ),
   );
 }
@@ -296,22 +296,22 @@ export default () => ({
         'div',
         { class: 'heading' },
         h('h2', null, `Shovels (${number(shovels.length)})`),
-        may.setPolicies() && h('button', { onclick: addShovel }, 'New shovel'),
+        may.setPolicies() && h('button', { onclick: addShovel }, 'Add shovel…'),
       ),
       table(
         'Shovels',
         [
           { name: 'Name', small: true, show: (row) => row.name },
-          { name: 'From', show: (row) => end(row, 'src') },
-          { name: 'To', show: (row) => end(row, 'dest') },
-          ...MOVES,
+          { name: 'Source', show: (row) => end(row, 'src') },
+          { name: 'Destination', show: (row) => end(row, 'dest') },
+          ...STATUS,
           {
             name: '',
             number: true,
             small: true,
             show: (row) => [
               may.administrate() && restart(row.name, path`shovels/vhost/${row.vhost}/${row.name}`),
-              may.setPolicies() &&
+              may.setPolicies(row.vhost) &&
                 row.type === 'dynamic' &&
                 h(
                   'button',
@@ -319,18 +319,19 @@ export default () => ({
                     class: 'quiet',
                     onclick: () =>
                       remove(
+                        'Shovel',
                         row.name,
                         path`shovels/vhost/${row.vhost}/${row.name}`,
-                        'It stops moving messages. What it has moved stays where it is.',
+                        'The shovel stops. Messages that it has already transferred stay at the destination.',
                       ),
                   },
-                  'Remove',
+                  'Delete…',
                 ),
             ],
           },
         ],
         shovels,
-        'No shovel runs. One moves messages from a queue to another, here or at another broker.',
+        'No shovels. A shovel moves messages between queues or exchanges, within this cluster or between brokers.',
       ),
     ),
     h(
@@ -340,14 +341,14 @@ export default () => ({
         'div',
         { class: 'heading' },
         h('h2', null, 'Federation'),
-        may.setPolicies() && h('button', { onclick: addUpstream }, 'New upstream'),
+        may.setPolicies() && h('button', { onclick: addUpstream }, 'Add upstream…'),
       ),
       table(
-        'Links',
+        'Federation links',
         [
-          { name: 'Of', small: true, show: (row) => `${row.type} ${row.name}` },
+          { name: 'Exchange / queue', small: true, show: (row) => `${row.type} ${row.name}` },
           { name: 'Upstream', small: true, show: (row) => row.upstream },
-          ...MOVES,
+          ...STATUS,
           {
             name: '',
             number: true,
@@ -358,8 +359,8 @@ export default () => ({
         ],
         federation,
         known.length
-          ? `${count(known.length, 'upstream')} and no link: a policy says which exchanges and queues are federated.`
-          : 'No upstream yet: another broker whose messages are wanted here.',
+          ? `No federation links. ${count(known.length, 'upstream is', 'upstreams are')} defined; add a policy to select the exchanges and queues to federate.`
+          : 'No federation links. Federation receives messages from an upstream broker.',
       ),
       known.length > 0 &&
         table(
@@ -368,7 +369,7 @@ export default () => ({
             { name: 'Upstream', small: true, show: (row) => row.name },
             { name: 'Virtual host', show: (row) => row.vhost },
             {
-              name: 'Address',
+              name: 'URI',
               show: (row) =>
                 h(
                   'code',
@@ -390,12 +391,13 @@ export default () => ({
                     class: 'quiet',
                     onclick: () =>
                       remove(
+                        'Upstream',
                         row.name,
                         path`parameters/federation-upstream/${row.vhost}/${row.name}`,
-                        'Nothing is taken from it any more.',
+                        'All federation links to this upstream will stop.',
                       ),
                   },
-                  'Remove',
+                  'Delete…',
                 ),
             },
           ],

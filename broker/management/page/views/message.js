@@ -1,10 +1,10 @@
-// One message's way, by its id.
+// The trace of one message, looked up by its message ID.
 
 import { get, path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { clock } from '../lib/format.js';
 import { here, replace, to } from '../lib/place.js';
-import { vhostForNew, who } from '../lib/who.js';
+import { usableVhosts, vhostForNew, who } from '../lib/who.js';
 
 const TONES = {
   received: 'well',
@@ -18,18 +18,29 @@ const TONES = {
   purged: 'bad',
 };
 
+/** Display names for the events whose API names are not self-explanatory. @type {Record<string, string>} */
+const NAMES = {
+  kept: 'stored',
+  returned: 'requeued',
+  'moves on': 'dead-lettering started',
+  'moved on': 'dead-lettered',
+};
+
 /** @param {any} event */
 const where = (event) =>
   event.nodes
-    ? `on the disks of ${event.nodes.join(', ')}`
+    ? `on disk at ${event.nodes.join(', ')}`
     : event.reason
-      ? `because it was ${event.reason}`
+      ? `reason: ${event.reason}`
       : event.node && [
           event.event === 'received' ? 'from ' : 'to ',
           event.user && h('b', null, event.user),
-          event.connection && [' at ', h('a', { href: to(['connection', event.connection]) }, event.connection)],
-          ` by ${event.node}`,
-          event.redelivered && ', once more',
+          event.connection && [
+            ' on connection ',
+            h('a', { href: to(['connection', event.connection]) }, event.connection),
+          ],
+          ` via ${event.node}`,
+          event.redelivered && ' (redelivered)',
         ];
 
 export default () => {
@@ -41,7 +52,7 @@ export default () => {
     replace(to(['message'], { id: String(form.get('id')), vhost: String(form.get('vhost') ?? vhost) }));
   };
   return {
-    title: 'Find a message',
+    title: 'Message trace',
     load: () => (id ? get(path`vhosts/${vhost}/messages/${id}`) : null),
     show: (/** @type {any} */ found) => [
       h(
@@ -55,25 +66,25 @@ export default () => {
             id: 'search',
             type: 'search',
             value: id,
-            'aria-label': 'Message id',
-            placeholder: 'Its message-id',
+            'aria-label': 'Message ID',
+            placeholder: 'Message ID',
           }),
         ),
         who.vhosts.length > 1 &&
           h(
             'select',
             { name: 'vhost', class: 'narrow', 'aria-label': 'Virtual host of the message', value: vhost },
-            who.vhosts.map((name) => h('option', { value: name }, name)),
+            usableVhosts().map((name) => h('option', { value: name }, name)),
           ),
-        h('button', { class: 'main' }, 'Find'),
+        h('button', { class: 'main' }, 'Search'),
       ),
       !found &&
         h(
           'p',
           { class: 'none' },
-          'Publishers give a message its ',
+          'Search by the ',
           h('code', null, 'message-id'),
-          '. Its way is noted in queues whose policy has ',
+          ' property that the publisher set. Events are recorded for queues whose policy has ',
           h('code', null, 'trace'),
           ' set to true.',
         ),
@@ -82,20 +93,16 @@ export default () => {
           'div',
           { class: 'empty' },
           found.traced
-            ? h(
-                'p',
-                null,
-                'Nobody has seen a message with this id lately. Each node remembers its last 100 000 events.',
-              )
+            ? h('p', null, 'No recent events for this message ID. Each node keeps its last 100 000 events.')
             : [
-                h('p', null, 'No queue here is traced, so nothing is known of its messages.'),
+                h('p', null, 'Tracing is not enabled for any queue in this virtual host.'),
                 h(
                   'p',
                   null,
-                  h('a', { href: to(['policies']) }, 'Make a policy'),
+                  h('a', { href: to(['policies']) }, 'Add a policy'),
                   ' with ',
                   h('code', null, 'trace'),
-                  ' = true for the queues that you want to follow.',
+                  ' = true for the queues that you want to trace.',
                 ),
               ],
         ),
@@ -115,7 +122,7 @@ export default () => {
               h(
                 'div',
                 null,
-                h('b', null, event.event),
+                h('b', null, NAMES[event.event] ?? event.event),
                 ' in ',
                 h('a', { href: to(['queue', vhost, event.queue]) }, event.queue),
                 h('p', null, where(event)),
@@ -123,8 +130,7 @@ export default () => {
             ),
           ),
         ),
-      found?.silent.length > 0 &&
-        h('p', { class: 'warn' }, `Not asked: ${found.silent.join('; ')}. More may have happened there.`),
+      found?.silent.length > 0 && h('p', { class: 'warn' }, `The trace may be incomplete: ${found.silent.join('; ')}.`),
     ],
   };
 };

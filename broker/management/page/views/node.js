@@ -1,16 +1,16 @@
-// One node: what it has and does, draining it with the progress, and taking a dead one out.
+// One node: resource usage, draining and its progress, and removal of a lost node.
 
 import { ask, get, or, path } from '../lib/api.js';
 import { chart, level, rates } from '../lib/chart.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, number, rate, span } from '../lib/format.js';
+import { bytes, count, number, perSecond, span } from '../lib/format.js';
 import { cluster } from '../lib/health.js';
 import { charts, samples } from '../lib/history.js';
 import { facts } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may } from '../lib/who.js';
-import { word } from './cluster.js';
+import { nodeState } from './cluster.js';
 
 /** @param {string} name */
 export default function node(name) {
@@ -30,15 +30,15 @@ export default function node(name) {
     show: (/** @type {any} */ { one, progress }) => {
       const forget = () =>
         dialog.destroy({
-          title: `Take ${name} out of the cluster?`,
-          costs: h(
+          title: `Remove ${name} from the cluster?`,
+          consequences: h(
             'p',
             null,
-            'It is for a node that never comes back. Its copies are made anew on others. It cannot join again with its old data.',
+            'Remove a node only if it is permanently lost. Its replicas are recreated on other nodes. The node cannot rejoin with its old data.',
           ),
           name,
-          verb: 'Take it out',
-          done: `${name} is out of the cluster`,
+          verb: 'Remove node',
+          done: `Node ${name} removed`,
           act: async () => {
             await ask('DELETE', path`nodes/${name}`);
             location.hash = to(['cluster']);
@@ -50,13 +50,13 @@ export default function node(name) {
           about: h(
             'p',
             null,
-            `It hands over the ${count(one.leads, 'queue')} that it leads, each once another node has everything, and gets no new ones. Its clients stay connected. Do this before you stop or upgrade it.`,
+            `The node transfers leadership of ${count(one.leads, 'queue')} to in-sync replicas and hosts no new leaders. Its clients stay connected. Drain a node before you stop or upgrade it.`,
           ),
-          verb: 'Drain it',
-          done: () => `${name} hands over its queues`,
+          verb: 'Drain node',
+          done: () => `Draining ${name}`,
           act: () => ask('PUT', drain),
         });
-      const [tone, state] = word(one);
+      const [tone, state] = nodeState(one);
       const left = progress.moving + progress.waiting;
       return [
         h(
@@ -65,7 +65,7 @@ export default function node(name) {
           h('span', { class: `tag ${tone}` }, state),
           one.version && `Warren ${one.version}`,
           one.zone && ` · zone ${one.zone}`,
-          one.raft === 'leader' ? ' · leads the catalog' : '',
+          one.raft === 'leader' ? ' · catalog leader' : '',
         ),
         one.alarms.length > 0 && h('p', { class: 'card bad' }, one.alarms.join('; ')),
         may.administrate() &&
@@ -78,12 +78,12 @@ export default function node(name) {
                     'button',
                     {
                       class: 'main',
-                      onclick: () => dialog.run(() => ask('DELETE', drain), `${name} may lead queues again`),
+                      onclick: () => dialog.run(() => ask('DELETE', drain), `Node ${name} undrained`),
                     },
-                    'Let it lead again',
+                    'Undrain',
                   )
                 : h('button', { onclick: start }, 'Drain…')),
-            !one.alive && h('button', { class: 'risky', onclick: forget }, 'Take it out of the cluster…'),
+            !one.alive && h('button', { class: 'risky', onclick: forget }, 'Remove from cluster…'),
           ),
         progress.drained &&
           h(
@@ -93,68 +93,68 @@ export default function node(name) {
               'h2',
               null,
               left
-                ? `${count(left, 'queue')} still to hand over`
+                ? `Draining: ${count(left, 'queue')} remaining`
                 : progress.stuck.length
-                  ? 'Some queues stay'
-                  : 'Drained: you may stop it now',
+                  ? `${count(progress.stuck.length, 'queue')} cannot be moved`
+                  : 'Drained: the node can be stopped',
             ),
             progress.waiting > 0 &&
-              h('p', null, `${count(progress.waiting, 'queue')} wait until another copy has everything.`),
+              h(
+                'p',
+                null,
+                `${count(progress.waiting, 'queue is', 'queues are')} waiting for another replica to synchronize.`,
+              ),
             progress.stuck.length > 0 &&
               h(
                 'p',
                 null,
-                `No other live node has a copy of these, so they stop with it: ${progress.stuck.slice(0, 10).join(', ')}`,
+                `Queues without a replica on another running node become unavailable when this node stops: ${progress.stuck.slice(0, 10).join(', ')}`,
               ),
           ),
         h(
           'div',
           { class: 'card' },
           facts(
-            ['Leads', count(one.leads, 'queue')],
-            ['Clients connect to', one.amqp],
-            ['This page and the API', one.http],
-            one.uptime && ['Up for', span(one.uptime / 1000)],
+            ['Queue leaders', number(one.leads)],
+            ['AMQP address', one.amqp],
+            ['HTTP address', one.http],
+            one.uptime && ['Uptime', span(one.uptime / 1000)],
             one.mem_limit && [
               'Memory',
               [
                 `${bytes(one.mem_used)} of ${bytes(one.mem_limit)} `,
-                h('progress', { max: one.mem_limit, value: one.mem_used, 'aria-label': 'memory' }),
+                h('progress', { max: one.mem_limit, value: one.mem_used, 'aria-label': 'Memory usage' }),
               ],
             ],
             one.disk_free !== undefined && [
-              'Disk',
-              `${bytes(one.disk_free)} free; publishers are held back below ${bytes(one.disk_free_limit)}`,
+              'Disk space',
+              `${bytes(one.disk_free)} free (alarm below ${bytes(one.disk_free_limit)})`,
             ],
-            one.sockets_total && ['Clients', `${number(one.sockets_used)} of ${number(one.sockets_total)}`],
-            one.fd_total && ['Open files', `${number(one.fd_used)} of ${number(one.fd_total)}`],
+            one.sockets_total && ['Connections', `${number(one.sockets_used)} of ${number(one.sockets_total)}`],
+            one.fd_total && ['File descriptors', `${number(one.fd_used)} of ${number(one.fd_total)}`],
             one.io_sync_count !== undefined && [
-              'Writes to the disk',
-              `${rate(one.io_sync_count_details.rate)}/s, ${one.io_sync_avg_time.toFixed(2)} ms each`,
+              'Disk syncs',
+              `${perSecond(one.io_sync_count_details.rate)}, ${one.io_sync_avg_time.toFixed(2)} ms on average`,
             ],
             one.connection_created !== undefined && [
               'Connections opened',
-              `${number(one.connection_created)}, ${rate(one.connection_created_details.rate)}/s`,
+              `${number(one.connection_created)} (${perSecond(one.connection_created_details.rate)})`,
             ],
             one.queue_declared !== undefined && [
-              'Queues made and deleted',
-              `${number(one.queue_created)} and ${number(one.queue_deleted)}`,
+              'Queue churn',
+              `${number(one.queue_created)} created, ${number(one.queue_deleted)} deleted`,
             ],
-            one.os_pid && ['Process', one.os_pid],
+            one.os_pid && ['Process ID', one.os_pid],
           ),
         ),
         one.mem_used_details?.samples &&
-          charts('Over time', [
-            chart('Memory', [{ name: 'used', colour: 1, points: level(one.mem_used_details), show: bytes }]),
-            chart('Clients', [
-              { name: 'connections', colour: 3, points: level(one.sockets_used_details), show: number },
+          charts('Resource usage', [
+            chart('Memory', [{ name: 'Used', color: 1, points: level(one.mem_used_details), show: bytes }]),
+            chart('Connections', [{ name: 'Open', color: 3, points: level(one.sockets_used_details), show: number }]),
+            chart('Disk syncs', [
+              { name: 'Syncs', color: 4, points: rates(one.io_sync_count_details), show: perSecond },
             ]),
-            chart('Writes to the disk, a second', [
-              { name: 'writes', colour: 4, points: rates(one.io_sync_count_details), show: rate },
-            ]),
-            chart('Free space on the disk', [
-              { name: 'free', colour: 5, points: level(one.disk_free_details), show: bytes },
-            ]),
+            chart('Disk space', [{ name: 'Free', color: 5, points: level(one.disk_free_details), show: bytes }]),
           ]),
       ];
     },

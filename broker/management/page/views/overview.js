@@ -1,40 +1,41 @@
-// Whether all is well, then how much goes through.
+// The overview: cluster health, message totals and rates, the longest queues and the nodes.
 
 import { get, or } from '../lib/api.js';
 import { h } from '../lib/dom.js';
-import { bytes, number, rate, span } from '../lib/format.js';
+import { bytes, count, number, perSecond, span } from '../lib/format.js';
 import { look } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may } from '../lib/who.js';
+import { nodeState } from './cluster.js';
 import { COLUMNS, FIELDS } from './queues.js';
 
 /** @typedef {import('../lib/health.js').Finding} Finding */
 
 /** @param {Finding[]} findings @param {any} view */
 function verdict(findings, view) {
-  const grave = findings.filter((finding) => finding.level !== 'note');
+  const problems = findings.filter((finding) => finding.level !== 'note');
   const up = view.nodes.filter((/** @type {any} */ node) => node.alive).length;
   const nodes =
     up === view.nodes.length
-      ? `${up === 1 ? 'The node serves' : `All ${up} nodes serve`}, and no queue lacks a copy.`
-      : `${up} of ${view.nodes.length} nodes are up.`;
+      ? `${up === 1 ? 'The node is' : `All ${up} nodes are`} running, and no replica is out of sync.`
+      : `Nodes running: ${up} of ${view.nodes.length}.`;
   return h(
     'section',
-    { class: `verdict ${grave[0]?.level ?? 'well'}`, 'aria-label': 'State of the cluster' },
+    { class: `verdict ${problems[0]?.level ?? 'well'}`, 'aria-label': 'Cluster health' },
     h(
       'h2',
       null,
-      grave.length ? (grave[0]?.level === 'bad' ? 'This needs you now' : 'This needs a look') : 'All is well',
+      problems.length ? (problems[0]?.level === 'bad' ? 'Action required' : 'Cluster degraded') : 'Cluster healthy',
     ),
-    grave.length ? null : h('p', null, nodes),
+    problems.length ? null : h('p', null, nodes),
     findings.length > 0 &&
       h(
         'ul',
         null,
-        findings.map(({ level: grade, says, mend }) =>
-          h('li', { class: grade }, h('b', null, says), h('span', null, mend)),
+        findings.map(({ level: grade, summary, advice }) =>
+          h('li', { class: grade }, h('b', null, summary), h('span', null, advice)),
         ),
       ),
   );
@@ -45,39 +46,39 @@ const tile = (name, value, more, href) =>
   h(href ? 'a' : 'div', { class: 'tile', href }, h('span', null, name), h('b', null, value), h('small', null, more));
 
 const LONGEST = COLUMNS.filter(({ name }) =>
-  ['Name', 'Copies', 'Ready', 'In /s', 'Out /s', 'Consumers'].includes(name),
+  ['Name', 'Replicas', 'Ready', 'Unacked', 'Incoming', 'Deliver / get', 'Consumers'].includes(name),
 );
 
-/** What clients do with messages, in the order of a message's way. @type {[string, string][]} */
+/** Message counters, in the order of a message's lifecycle. @type {[string, string][]} */
 const FLOWS = [
   ['publish', 'Published'],
-  ['confirm', 'Confirmed to publishers'],
+  ['confirm', 'Confirmed'],
   ['deliver_get', 'Delivered'],
   ['ack', 'Acknowledged'],
-  ['redeliver', 'Delivered once more'],
-  ['get_empty', 'Asked for, but there was none'],
-  ['return_unroutable', 'Returned: no queue wanted them'],
-  ['drop_unroutable', 'Dropped: no queue wanted them'],
+  ['redeliver', 'Redelivered'],
+  ['get_empty', 'Get (empty)'],
+  ['return_unroutable', 'Unroutable (returned)'],
+  ['drop_unroutable', 'Unroutable (dropped)'],
 ];
 /** @type {[string, string][]} */
 const CHURN = [
   ['connection_created', 'Connections opened'],
   ['channel_created', 'Channels opened'],
-  ['queue_created', 'Queues made'],
+  ['queue_created', 'Queues created'],
   ['queue_deleted', 'Queues deleted'],
 ];
 
 export default () => ({
   title: 'Overview',
-  load: async (/** @type {(part: any) => void} */ tell) => {
+  load: async (/** @type {(part: any) => void} */ render) => {
     /** @type {any} */
     const known = {};
     const part = (/** @type {Promise<any>} */ answer) =>
-      answer.then((told) => {
-        Object.assign(known, told);
-        tell(known);
+      answer.then((result) => {
+        Object.assign(known, result);
+        render(known);
       });
-    // The parts that come first are shown first.
+    // Render each part as soon as it arrives.
     await Promise.all([
       part(look()),
       part(
@@ -110,19 +111,19 @@ export default () => ({
   show: (/** @type {any} */ { findings, view, overview, longest = [], nodes = [] }) => [
     view
       ? verdict(findings, view)
-      : h('section', { class: 'verdict looking' }, h('h2', null, 'Looking…'), h('p', null, '\u00a0')),
+      : h('section', { class: 'verdict looking' }, h('h2', null, 'Checking cluster health…'), h('p', null, '\u00a0')),
     overview && numbers(overview),
     longest.length > 0 && [
       h(
         'div',
         { class: 'heading' },
         h('h2', null, 'Longest queues'),
-        h('a', { href: to(['queues'], { sort: 'messages_ready', desc: 1 }) }, 'All'),
+        h('a', { href: to(['queues'], { sort: 'messages_ready', desc: 1 }) }, 'All queues'),
       ),
       table('Longest queues', LONGEST, longest, ''),
     ],
     nodes.length > 0 && [
-      h('div', { class: 'heading' }, h('h2', null, 'Nodes'), h('a', { href: to(['cluster']) }, 'As a picture')),
+      h('div', { class: 'heading' }, h('h2', null, 'Nodes'), h('a', { href: to(['cluster']) }, 'Cluster diagram')),
       h('div', { class: 'nodes' }, nodes.map(card)),
     ],
   ],
@@ -130,35 +131,35 @@ export default () => ({
 
 /** @param {any} overview */
 function numbers({ queue_totals: totals, message_stats: stats, object_totals: objects, churn_rates: churn }) {
-  const now = (/** @type {string} */ name) => `${rate(stats[`${name}_details`].rate)}/s`;
+  const now = (/** @type {string} */ name) => perSecond(stats[`${name}_details`].rate);
   const all = (/** @type {any} */ of, /** @type {[string, string][]} */ rows) =>
     rows.map(
       ([key, name]) =>
-        /** @type {[string, string]} */ ([name, `${number(of[key])}, ${rate(of[`${key}_details`].rate)}/s`]),
+        /** @type {[string, string]} */ ([name, `${number(of[key])} (${perSecond(of[`${key}_details`].rate)})`]),
     );
   return [
     h(
       'div',
       { class: 'tiles' },
       tile(
-        'Waiting',
+        'Ready',
         number(totals.messages_ready),
-        'messages ready',
+        'awaiting delivery',
         to(['queues'], { sort: 'messages_ready', desc: 1 }),
       ),
       tile(
-        'Being worked on',
+        'Unacked',
         number(totals.messages_unacknowledged),
-        'delivered, not acknowledged',
+        'awaiting consumer ack',
         to(['queues'], { sort: 'messages_unacknowledged', desc: 1 }),
       ),
-      tile('In', now('publish'), `${number(stats.publish)} published`),
-      tile('Out', now('deliver_get'), `${number(stats.deliver_get)} delivered`),
-      tile('Queues', number(objects.queues), `${number(objects.exchanges)} exchanges`, to(['queues'])),
+      tile('Publish rate', now('publish'), `${number(stats.publish)} published`),
+      tile('Delivery rate', now('deliver_get'), `${number(stats.deliver_get)} delivered`),
+      tile('Queues', number(objects.queues), count(objects.exchanges, 'exchange'), to(['queues'])),
       tile(
         'Connections',
         number(objects.connections),
-        `${number(objects.channels)} channels, ${number(objects.consumers)} consumers`,
+        `${count(objects.channels, 'channel')}, ${count(objects.consumers, 'consumer')}`,
         to(['connections']),
       ),
     ),
@@ -166,7 +167,7 @@ function numbers({ queue_totals: totals, message_stats: stats, object_totals: ob
     h(
       'details',
       { class: 'card' },
-      h('summary', null, 'All that clients have done since the nodes started'),
+      h('summary', null, 'Message and churn statistics since the nodes started'),
       facts(...all(stats, FLOWS), ...all(churn, CHURN)),
     ),
   ];
@@ -174,22 +175,21 @@ function numbers({ queue_totals: totals, message_stats: stats, object_totals: ob
 
 /** @param {any} node */
 function card(node) {
-  const state = !node.alive ? 'bad' : node.alarms.length ? 'bad' : node.drained ? 'note' : 'well';
-  const word = !node.alive ? 'down' : node.alarms.length ? 'alarm' : node.drained ? 'drained' : 'up';
+  const [tone, state] = nodeState(node);
   return h(
     'a',
     { class: 'node', href: to(['node', node.name]) },
     h('b', null, node.name, node.zone && h('small', null, ` ${node.zone}`)),
-    h('span', { class: `tag ${state}` }, word),
+    h('span', { class: `tag ${tone}` }, state),
     h(
       'dl',
       null,
       [
-        ['leads', number(node.leads)],
-        ['clients', number(node.sockets_used)],
-        ['memory', bytes(node.mem_used)],
-        ['disk free', bytes(node.disk_free)],
-        ['up for', node.uptime ? span(node.uptime / 1000) : '–'],
+        ['Leaders', number(node.leads)],
+        ['Connections', number(node.sockets_used)],
+        ['Memory', bytes(node.mem_used)],
+        ['Disk free', bytes(node.disk_free)],
+        ['Uptime', node.uptime ? span(node.uptime / 1000) : '–'],
       ].map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value))),
     ),
   );

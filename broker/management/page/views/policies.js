@@ -1,4 +1,4 @@
-// Policies and operators' policies. Before one counts, the page shows what it would change.
+// Policies and operator policies. Every change is previewed before it is applied.
 
 import { ask, get, or, path } from '../lib/api.js';
 import { shownArguments } from '../lib/bindings.js';
@@ -7,48 +7,51 @@ import { h } from '../lib/dom.js';
 import { count, number } from '../lib/format.js';
 import { list, local } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { may, vhostForNew, who } from '../lib/who.js';
+import { may, vhostField, vhostForNew, who } from '../lib/who.js';
 
 /** @type {[string, string][]} */
 const KEYS = [
-  ['ha-mode', 'all, exactly or nodes: on which nodes copies are'],
-  ['ha-params', 'how many copies, or the list of their nodes'],
-  ['ha-sync-mode', 'automatic, or manual: whether new copies wait for you'],
-  ['ha-promote-on-failure', 'always or when-synced: whether a copy that lacks messages may lead'],
-  ['ha-promote-on-shutdown', 'the same after a planned stop'],
-  ['queue-leader-locator', 'balanced or client-local: where a new queue is led'],
-  ['message-ttl', 'milliseconds until a message is dropped or dead-lettered'],
-  ['expires', 'milliseconds until an unused queue is deleted'],
-  ['max-length', 'so many messages at most'],
-  ['max-length-bytes', 'so many bytes at most'],
-  ['overflow', 'when it is full: drop-head, reject-publish or reject-publish-dlx'],
-  ['delivery-limit', 'how often a message may come back'],
-  ['dead-letter-exchange', 'where rejected and expired messages go'],
-  ['dead-letter-routing-key', 'their routing key then'],
-  ['alternate-exchange', 'exchanges: where messages go that no queue wants'],
-  ['max-age', 'streams: how long messages are kept, such as 7D'],
-  ['consumer-timeout', 'milliseconds that a consumer may take to acknowledge'],
-  ['federation-upstream', 'the upstream that it takes messages from'],
-  ['federation-upstream-set', 'a set of upstreams, or all'],
-  ['trace', 'true: the way of each message is noted, see “Find a message”'],
+  ['ha-mode', 'Replica placement: all, exactly or nodes'],
+  ['ha-params', 'Number of replicas, or a list of node names'],
+  ['ha-sync-mode', 'Synchronization of new replicas: automatic or manual'],
+  ['ha-promote-on-failure', 'Whether an out-of-sync replica can become leader after a failure: always or when-synced'],
+  [
+    'ha-promote-on-shutdown',
+    'Whether an out-of-sync replica can become leader after a shutdown: always or when-synced',
+  ],
+  ['queue-leader-locator', 'Leader placement for new queues: balanced or client-local'],
+  ['message-ttl', 'Milliseconds until a message expires and is dropped or dead-lettered'],
+  ['expires', 'Milliseconds until an unused queue is deleted'],
+  ['max-length', 'Maximum number of ready messages'],
+  ['max-length-bytes', 'Maximum total size of ready messages, in bytes'],
+  ['overflow', 'Behavior when the queue is full: drop-head, reject-publish or reject-publish-dlx'],
+  ['delivery-limit', 'Number of redeliveries before a message is dropped or dead-lettered'],
+  ['dead-letter-exchange', 'Exchange for messages that are rejected, expire or exceed a limit'],
+  ['dead-letter-routing-key', 'Routing key for dead-lettered messages'],
+  ['alternate-exchange', 'Exchange for messages that a matching exchange cannot route'],
+  ['max-age', 'Retention period of a stream, such as 7D'],
+  ['consumer-timeout', 'Milliseconds within which a consumer must acknowledge a delivery'],
+  ['federation-upstream', 'Name of the upstream to federate from'],
+  ['federation-upstream-set', 'Name of an upstream set, or all'],
+  ['trace', 'If true, message events are recorded for “Message trace”'],
 ];
 const OPERATORS = ['expires', 'message-ttl', 'max-length', 'max-length-bytes', 'delivery-limit', 'overflow'];
 /** @type {[string, string][]} */
 const APPLY = [
-  ['queues', 'queues and streams'],
-  ['exchanges', 'exchanges'],
-  ['all', 'both'],
-  ['classic_queues', 'queues, not quorum queues'],
-  ['quorum_queues', 'quorum queues'],
-  ['streams', 'streams'],
+  ['queues', 'Queues and streams'],
+  ['exchanges', 'Exchanges'],
+  ['all', 'Exchanges, queues and streams'],
+  ['classic_queues', 'Classic queues'],
+  ['quorum_queues', 'Quorum queues'],
+  ['streams', 'Streams'],
 ];
 
 const ORDER = { sort: 'priority', desc: true };
 
-/** What would change, in words. @param {any} diff */
+/** Renders the preview of a policy change. @param {any} diff */
 export function difference(diff) {
   const { policies, queues } = diff;
-  if (!policies.length && !queues.length) return h('p', null, 'Nothing would change.');
+  if (!policies.length && !queues.length) return h('p', null, 'No changes.');
   const unlike = (/** @type {string[]} */ some, /** @type {string[]} */ others) =>
     some.filter((line) => !others.includes(line));
   return h(
@@ -57,7 +60,7 @@ export function difference(diff) {
     h(
       'h3',
       null,
-      queues.length ? `${count(queues.length, 'queue')} would be kept otherwise` : 'No queue would be kept otherwise',
+      queues.length ? `${count(queues.length, 'queue is', 'queues are')} affected` : 'No queues are affected',
     ),
     queues
       .slice(0, 5)
@@ -79,8 +82,13 @@ export function difference(diff) {
   );
 }
 
-/** Shows the difference first, and acts when it was seen. @param {(values: any) => Promise<any>} diff @param {(values: any) => Promise<any>} act @param {string} verb */
-const seenFirst = (diff, act, verb) => {
+/**
+ * A dialog action that shows a preview on the first submit and applies the same values on the second.
+ * @param {(values: any) => Promise<any>} diff
+ * @param {(values: any) => Promise<any>} act
+ * @param {string} verb
+ */
+const withPreview = (diff, act, verb) => {
   let seen = '';
   return async (/** @type {any} */ values, /** @type {HTMLElement} */ more) => {
     const now = JSON.stringify(values);
@@ -93,12 +101,12 @@ const seenFirst = (diff, act, verb) => {
 };
 
 /** @param {boolean} operator */
-const folder = (operator) => (operator ? 'operator-policies' : 'policies');
+const resource = (operator) => (operator ? 'operator-policies' : 'policies');
 
-/** @param {boolean} operator @param {any} [row] one that is there */
+/** @param {boolean} operator @param {any} [row] the existing policy, when editing */
 function edit(operator, row) {
   const where = (/** @type {any} */ { name = row?.name, vhost = row?.vhost ?? vhostForNew() }) =>
-    `${folder(operator)}/${path`${vhost}/${name}`}`;
+    `${resource(operator)}/${path`${vhost}/${name}`}`;
   const body = (/** @type {any} */ { pattern, definition, priority, apply }) => ({
     pattern,
     definition,
@@ -106,30 +114,29 @@ function edit(operator, row) {
     'apply-to': apply,
   });
   dialog.ask({
-    title: row ? `Change ${row.name}` : operator ? 'New operator’s policy' : 'New policy',
+    title: row ? `Edit policy ${row.name}` : operator ? 'Add operator policy' : 'Add policy',
     wide: true,
-    about: operator && h('p', null, 'It caps what other policies allow: of two numbers the lower one counts.'),
+    about:
+      operator &&
+      h(
+        'p',
+        null,
+        'An operator policy caps the values of regular policies: if both set a numeric key, the lower value applies.',
+      ),
     fields: [
       !row && { name: 'name', label: 'Name', required: true },
-      !row &&
-        who.vhosts.length > 1 && {
-          name: 'vhost',
-          label: 'Virtual host',
-          kind: 'select',
-          options: who.vhosts,
-          value: vhostForNew(),
-        },
+      !row && vhostField(),
       {
         name: 'pattern',
-        label: 'For names that match',
+        label: 'Pattern',
         value: row?.pattern ?? '',
         required: true,
         code: true,
-        hint: 'A regular expression: ^orders\\. is for all that begin with “orders.”',
+        hint: 'A regular expression. For example, ^orders\\. matches all names that start with “orders.”',
       },
       {
         name: 'apply',
-        label: 'For',
+        label: 'Apply to',
         kind: 'select',
         options: operator ? APPLY.filter(([key]) => key !== 'exchanges' && key !== 'all') : APPLY,
         value: row?.['apply-to'] ?? 'queues',
@@ -139,85 +146,85 @@ function edit(operator, row) {
         label: 'Priority',
         kind: 'number',
         value: row?.priority ?? 0,
-        hint: 'Of several that match, the highest counts alone.',
+        hint: 'If several policies match, only the one with the highest priority applies.',
       },
       {
         name: 'definition',
-        label: 'What it says',
+        label: 'Definition',
         kind: 'pairs',
         value: row?.definition,
         options: operator ? KEYS.filter(([key]) => OPERATORS.includes(key)) : KEYS,
       },
     ],
-    verb: 'See what would change',
-    done: () => 'The policy is in force',
-    act: seenFirst(
+    verb: 'Preview changes',
+    done: () => 'Policy applied',
+    act: withPreview(
       (values) => ask('POST', `${where(values)}/diff`, { body: body(values) }),
       (values) => ask('PUT', where(values), { body: body(values) }),
-      'Put it in force',
+      'Apply policy',
     ),
   });
 }
 
 /** @param {boolean} operator @param {any} row */
 async function remove(operator, row) {
-  const where = `${folder(operator)}/${path`${row.vhost}/${row.name}`}`;
+  const where = `${resource(operator)}/${path`${row.vhost}/${row.name}`}`;
   const diff = await ask('POST', `${where}/diff`);
   dialog.ask({
-    title: `Take ${row.name} away?`,
+    title: `Delete policy ${row.name}?`,
     wide: true,
     about: difference(diff),
-    verb: 'Take it away',
+    verb: 'Delete policy',
     danger: true,
-    done: () => `${row.name} is gone`,
+    done: () => `Policy ${row.name} deleted`,
     act: () => ask('DELETE', where),
   });
 }
 
 const file = () =>
   dialog.ask({
-    title: 'Apply a policy file',
+    title: 'Apply policy file',
     wide: true,
     about: h(
       'p',
       null,
-      'The file is the whole set: policies that it does not name go. ',
+      'The file replaces all policies: those that it does not contain are deleted. ',
       h('code', null, 'deploy/policy.toml'),
-      ' explains every key.',
+      ' documents every key.',
     ),
     fields: [
       { name: 'chosen', label: 'File', kind: 'file' },
-      { name: 'text', label: 'or its text', kind: 'area', code: true },
+      { name: 'text', label: 'Or paste the contents', kind: 'area', code: true },
     ],
-    verb: 'See what would change',
-    done: () => 'The policies are in force',
+    verb: 'Preview changes',
+    done: () => 'Policies applied',
     act: async ({ chosen, text }, more) => {
       const body = { file: chosen?.name ?? 'policy.toml', text: chosen ? await chosen.text() : text };
-      fileSeen ??= seenFirst(
+      fileAction ??= withPreview(
         (values) => ask('POST', 'policies/diff', { body: values }),
         (values) => ask('POST', 'policies', { body: values }),
-        'Put them in force',
+        'Apply policies',
       );
-      const done = await fileSeen(body, more);
-      if (!done?.verb) fileSeen = null;
+      const done = await fileAction(body, more);
+      if (!done?.verb) fileAction = null;
       return done;
     },
   });
-/** @type {ReturnType<typeof seenFirst> | null} */
-let fileSeen = null;
+/** @type {ReturnType<typeof withPreview> | null} */
+let fileAction = null;
 
-/** Makes another node the primary of a policy, and goes to where one sees it happen. @param {any} row */
+/** Promotes another node to primary of a policy, then opens the cluster diagram to show the progress. @param {any} row */
 const promote = (row) =>
   dialog.ask({
-    title: `Move the primary of ${row.name}`,
+    title: `Promote a new primary for ${row.name}`,
     about: h(
       'p',
       null,
-      'All its queues are handed over together once the new primary has everything. Clients that follow the primary connect again.',
+      'All queues of the policy switch over together once the new primary is in sync. Clients that follow the primary will reconnect.',
     ),
-    fields: [{ name: 'node', label: 'To', kind: 'select', options: row.mode.split(';')[0].split(' > ') }],
-    verb: 'Promote it',
-    done: ({ node }) => `${node} is becoming the primary`,
+    fields: [{ name: 'node', label: 'New primary', kind: 'select', options: row.mode.split(';')[0].split(' > ') }],
+    verb: 'Promote',
+    done: ({ node }) => `Promoting ${node} to primary`,
     act: async ({ node }) => {
       await ask('PUT', 'policies/primary', { body: { vhost: row.vhost, policy: row.name, node } });
       location.hash = to(['cluster']);
@@ -256,24 +263,28 @@ export default () => ({
           name: 'Name',
           sort: 'name',
           small: true,
-          show: (row) => [row.name, row.operator && [' ', h('span', { class: 'tag' }, 'operator’s')]],
+          show: (row) => [row.name, row.operator && [' ', h('span', { class: 'tag' }, 'operator policy')]],
         },
         { name: 'Virtual host', sort: 'vhost', off: who.vhosts.length < 2, show: (row) => row.vhost },
-        { name: 'For names like', sort: 'pattern', show: (row) => h('code', null, row.pattern) },
-        { name: 'For', sort: 'apply-to', off: true, show: (row) => row['apply-to'] },
-        { name: 'What it says', text: true, show: (row) => row.mode || shownArguments(row.definition) },
+        { name: 'Pattern', sort: 'pattern', show: (row) => h('code', null, row.pattern) },
+        { name: 'Apply to', sort: 'apply-to', off: true, show: (row) => row['apply-to'] },
+        { name: 'Definition', text: true, show: (row) => row.mode || shownArguments(row.definition) },
         { name: 'Priority', sort: 'priority', number: true, show: (row) => number(row.priority) },
         {
-          name: 'Acts',
+          name: 'Actions',
           number: true,
           small: true,
           show: (row) =>
-            (row.operator ? may.administrate() : may.setPolicies()) && [
+            (row.operator ? may.administrate() : may.setPolicies(row.vhost)) && [
               row.primary &&
                 may.administrate() &&
                 h('button', { class: 'quiet', onclick: () => promote(row) }, 'Promote…'),
-              h('button', { class: 'quiet', onclick: () => edit(row.operator, row) }, 'Change'),
-              h('button', { class: 'quiet', onclick: () => dialog.run(() => remove(row.operator, row), '') }, 'Remove'),
+              h('button', { class: 'quiet', onclick: () => edit(row.operator, row) }, 'Edit…'),
+              h(
+                'button',
+                { class: 'quiet', onclick: () => dialog.run(() => remove(row.operator, row), '') },
+                'Delete…',
+              ),
             ],
         },
       ],
@@ -281,17 +292,17 @@ export default () => ({
       order: ORDER,
       key: (row) => `${row.operator} ${row.vhost}/${row.name}`,
       tools: [
-        may.administrate() && h('button', { onclick: file }, 'Apply a file…'),
-        may.administrate() && h('button', { onclick: () => edit(true) }, 'New operator’s policy'),
-        may.setPolicies() && h('button', { class: 'main', onclick: () => edit(false) }, 'New policy'),
+        may.administrate() && h('button', { onclick: file }, 'Apply policy file…'),
+        may.administrate() && h('button', { onclick: () => edit(true) }, 'Add operator policy…'),
+        may.setPolicies() && h('button', { class: 'main', onclick: () => edit(false) }, 'Add policy…'),
       ],
       empty: [
         h(
           'p',
           null,
-          'Without a policy, durable queues are mirrored on up to three nodes. A policy says it otherwise for all queues whose names match.',
+          'No policies. By default, durable queues are mirrored on up to three nodes. A policy overrides the defaults for all queues that match its pattern.',
         ),
-        may.setPolicies() && h('button', { class: 'main', onclick: () => edit(false) }, 'New policy'),
+        may.setPolicies() && h('button', { class: 'main', onclick: () => edit(false) }, 'Add policy…'),
       ],
     }),
 });

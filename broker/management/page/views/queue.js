@@ -1,17 +1,17 @@
-// One queue: how it is, its copies and what mends them, its charts, who consumes, what is bound.
+// One queue: message counts, replicas, charts, consumers, bindings and the effective policy.
 
-import { ask, get, or, path } from '../lib/api.js';
+import { ask, get, localUri, or, path } from '../lib/api.js';
 import { bind, bindings, shownArguments } from '../lib/bindings.js';
-import { copies } from '../lib/copies.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, moment, number, rate } from '../lib/format.js';
+import { bytes, count, moment, number, perSecond, plural } from '../lib/format.js';
 import { cluster } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table } from '../lib/list.js';
 import { fetchFrom, publish } from '../lib/messages.js';
 import { to } from '../lib/place.js';
-import { may } from '../lib/who.js';
+import { replicas } from '../lib/replicas.js';
+import { may, readOnly } from '../lib/who.js';
 import { stateOf } from './queues.js';
 
 /** @param {string} vhost @param {string} name */
@@ -23,7 +23,7 @@ export default function queue(vhost, name) {
       const [one, bound, explained, view] = await Promise.all([
         get(where, samples('lengths', 'msg_rates')),
         or(get(`${where}/bindings`), []),
-        get('policies/explain', { vhost, queue: name }),
+        may.use(vhost) ? or(get('policies/explain', { vhost, queue: name }), null) : null,
         cluster(),
       ]);
       return {
@@ -42,23 +42,24 @@ export default function queue(vhost, name) {
           { class: 'sub' },
           h('span', { class: `tag ${stateOf(one)}` }, one.state),
           isStream ? 'stream' : `${one.type} queue`,
-          ` in ${vhost}`,
-          one.durable ? '' : ' · not durable',
-          one.auto_delete ? ' · goes with its last consumer' : '',
+          ` in virtual host ${vhost}`,
+          one.durable ? '' : ' · transient',
+          one.auto_delete ? ' · auto-delete' : '',
           one.exclusive ? ' · exclusive' : '',
         ),
-        acts(where, vhost, one),
+        may.use(vhost) ? actions(where, vhost, one) : readOnly(),
         h(
           'div',
           { class: 'tiles' },
           tile(isStream ? 'Messages' : 'Ready', number(one.messages_ready)),
-          !isStream && tile('Unacknowledged', number(one.messages_unacknowledged)),
+          !isStream && tile('Unacked', number(one.messages_unacknowledged)),
+          !isStream && tile('Total', number(one.messages)),
           tile('Size', bytes(one.message_bytes)),
-          tile('In', `${rate(stats.publish_details.rate)}/s`),
-          tile('Out', `${rate(stats.deliver_get_details.rate)}/s`),
+          tile('Incoming', perSecond(stats.publish_details.rate)),
+          tile('Deliver / get', perSecond(stats.deliver_get_details.rate)),
           tile('Consumers', number(one.consumers)),
         ),
-        replicas(where, vhost, name, one, down),
+        replicaSection(where, name, one, down),
         messages(one, stats),
         h(
           'section',
@@ -73,12 +74,17 @@ export default function queue(vhost, name) {
             'div',
             { class: 'heading' },
             h('h2', null, `Bindings (${number(bound.filter((/** @type {any} */ row) => row.source).length)})`),
-            h('button', { onclick: async () => bind(vhost, { destination: name }, await exchangesOf(vhost)) }, 'Bind…'),
+            may.use(vhost) &&
+              h(
+                'button',
+                { onclick: async () => bind(vhost, { destination: name }, await exchangesOf(vhost)) },
+                'Add binding…',
+              ),
           ),
           bindings(
             bound,
             'source',
-            'Only messages that are sent to the queue by its name come here. Bind it to an exchange to get others.',
+            'No bindings. The queue only receives messages published to the default exchange with its name as the routing key.',
           ),
         ),
         policy(one, explained),
@@ -95,34 +101,35 @@ const exchangesOf = async (vhost) =>
 const tile = (name, value) => h('div', { class: 'tile' }, h('span', null, name), h('b', null, value));
 
 /** @param {string} where @param {string} vhost @param {any} one */
-function acts(where, vhost, one) {
+function actions(where, vhost, one) {
   const { name, messages_ready: ready, messages_unacknowledged: unacked } = one;
   const purge = () =>
     dialog.destroy({
-      title: `Purge ${name}?`,
-      costs: h(
+      title: `Purge queue ${name}?`,
+      consequences: h(
         'p',
         null,
         h('b', null, count(ready, 'message')),
-        ' that wait are lost for good. The queue stays, and so does what consumers hold.',
+        ' will be permanently deleted. Unacked messages are not affected.',
       ),
       name,
-      verb: 'Purge it',
-      done: `${name} is empty`,
+      verb: 'Purge queue',
+      done: `Queue ${name} purged`,
       act: () => ask('DELETE', `${where}/contents`),
     });
   const remove = () =>
     dialog.destroy({
-      title: `Delete ${name}?`,
-      costs: h(
+      title: `Delete queue ${name}?`,
+      consequences: h(
         'p',
         null,
         h('b', null, count(ready + unacked, 'message')),
-        `, the queue, its bindings and ${count(one.consumers, 'consumer')} are gone for good.`,
+        ' will be permanently deleted, along with the queue and its bindings.',
+        one.consumers > 0 && ` ${count(one.consumers, 'consumer')} will be canceled.`,
       ),
       name,
-      verb: 'Delete it',
-      done: `${name} is deleted`,
+      verb: 'Delete queue',
+      done: `Queue ${name} deleted`,
       act: async () => {
         await ask('DELETE', where);
         location.hash = to(['queues']);
@@ -131,38 +138,40 @@ function acts(where, vhost, one) {
   return h(
     'div',
     { class: 'acts' },
-    h('button', { class: 'main', onclick: () => publish(vhost, 'amq.default', name) }, 'Publish…'),
+    h('button', { class: 'main', onclick: () => publish(vhost, 'amq.default', name) }, 'Publish message…'),
     one.type !== 'stream' && h('button', { onclick: () => fetchFrom(vhost, name) }, 'Get messages…'),
-    may.setPolicies() && h('button', { onclick: () => move(vhost, one) }, 'Move messages…'),
-    one.type !== 'stream' && ready > 0 && h('button', { onclick: () => redrive(where, one) }, 'Send back…'),
+    may.setPolicies(vhost) && h('button', { onclick: () => move(vhost, one) }, 'Move messages…'),
+    one.type !== 'stream' && ready > 0 && h('button', { onclick: () => redrive(where, one) }, 'Redrive…'),
     h('button', { class: 'risky apart', onclick: purge }, 'Purge…'),
     h('button', { class: 'risky', onclick: remove }, 'Delete…'),
   );
 }
 
-/** Dead letters go back to where they died. @param {string} where @param {any} one */
+/** Returns dead-lettered messages to their original queues. @param {string} where @param {any} one */
 const redrive = (where, one) =>
   dialog.ask({
-    title: `Send dead letters of ${one.name} back`,
+    title: `Redrive dead letters from ${one.name}`,
     about: h(
       'p',
       null,
-      'Each message goes back to the queue where it died first, as it was then. Do it once the cause is gone. What cannot go back stays.',
+      'Each message is returned in its original form to the queue that first dead-lettered it. Fix the cause first. Messages that cannot be returned stay in this queue.',
     ),
     fields: [
-      { name: 'count', label: 'How many at most', kind: 'number', value: one.messages_ready },
-      { name: 'to', label: 'All to this queue instead', hint: 'Empty: each to its own.' },
+      { name: 'count', label: 'Maximum number of messages', kind: 'number', value: one.messages_ready },
+      { name: 'to', label: 'Destination queue', hint: 'Leave empty to return each message to its original queue.' },
     ],
-    verb: 'Send them back',
-    act: async ({ count: most, to: target }, more) => {
+    verb: 'Redrive',
+    act: async ({ count: limit, to: target }, more) => {
       const {
         moved,
         left,
         more: rest,
       } = await ask('POST', `${where}/redrive`, {
-        body: { count: most, to: target || null },
+        body: { count: limit, to: target || null },
       });
-      const stay = Object.entries(left).map(([why, many]) => h('li', null, `${count(many, 'message')} stayed: ${why}`));
+      const stay = Object.entries(left).map(([why, many]) =>
+        h('li', null, `${count(many, 'message')} skipped: ${why}`),
+      );
       more.replaceChildren(
         h(
           'div',
@@ -170,8 +179,8 @@ const redrive = (where, one) =>
           h(
             'p',
             null,
-            h('b', null, `${count(moved, 'message')} went back.`),
-            rest ? ` ${number(rest)} were not looked at yet.` : '',
+            h('b', null, `${count(moved, 'message')} redriven.`),
+            rest ? ` ${count(rest, 'message')} not processed yet.` : '',
           ),
           h('ul', null, stay),
         ),
@@ -181,107 +190,118 @@ const redrive = (where, one) =>
     },
   });
 
-/** A shovel that ends when it has moved what was there. @param {string} vhost @param {any} one */
-const move = (vhost, one, here = `amqp:///${encodeURIComponent(vhost)}`) =>
+/** Moves messages with a shovel that deletes itself when it is done. @param {string} vhost @param {any} one */
+const move = (vhost, one) =>
   dialog.ask({
-    title: `Move messages of ${one.name}`,
+    title: `Move messages from ${one.name}`,
     about: h(
       'p',
       null,
-      `${count(one.messages_ready, 'message')} now. A shovel moves them and goes away; none is lost on the way. Its progress is under “Links and sites”.`,
+      `A temporary shovel moves ${count(one.messages_ready, 'message')} without loss and then deletes itself. See “Links and sites” for its progress.`,
     ),
-    fields: [{ name: 'to', label: 'To the queue', required: true, hint: 'It is made if it is not there.' }],
-    verb: 'Move them',
-    done: ({ to: target }) => `Messages are on their way to ${target}`,
+    fields: [
+      { name: 'to', label: 'Destination queue', required: true, hint: 'The queue is declared if it does not exist.' },
+    ],
+    verb: 'Move messages',
+    done: ({ to: target }) => `Moving messages to ${target}`,
     act: ({ to: target }) =>
       ask('PUT', path`parameters/shovel/${vhost}/${`move ${one.name} to ${target}`}`, {
         body: {
           value: {
-            'src-uri': here,
+            'src-uri': localUri(vhost),
             'src-queue': one.name,
             'src-delete-after': 'queue-length',
-            'dest-uri': here,
+            'dest-uri': localUri(vhost),
             'dest-queue': target,
           },
         },
       }),
   });
 
-/** @param {string} where @param {string} vhost @param {string} name @param {any} one @param {string[]} down */
-function replicas(where, vhost, name, one, down) {
-  const all = copies(one, down);
+/** @param {string} where @param {string} name @param {any} one @param {string[]} down */
+function replicaSection(where, name, one, down) {
+  const all = replicas(one, down);
   const act = (/** @type {string} */ action, /** @type {string} */ done) =>
     dialog.run(() => ask('POST', `${where}/actions`, { body: { action } }), done);
   const waits = Object.values(one.lagging ?? {}).some((/** @type {any} */ mirror) => mirror.state === 'unsynchronised');
-  const tone = { leads: 'well', 'in sync': 'well', trails: 'warn', behind: 'warn', down: 'bad' };
-  // The table tells of each copy.
+  const tone = { 'in sync': 'well', trailing: 'warn', 'out of sync': 'warn', down: 'bad' };
+  // Reasons that concern a single replica appear in the table instead.
   const more = one.why.split('; ').filter((/** @type {string} */ why) => why && !/ is not in sync: /.test(why));
   const takeovers = [...(one.unclean_before ?? []), one.unclean].filter(Boolean);
   return h(
     'section',
-    { 'aria-label': 'Copies' },
+    { 'aria-label': 'Replicas' },
     h(
       'div',
       { class: 'heading' },
-      h('h2', null, 'Copies'),
+      h('h2', null, 'Replicas'),
       h('span', { class: 'none' }, `${one.in_sync.length} of ${all.length} in sync · epoch ${number(one.epoch)}`),
-      may.administrate() && waits && h('button', { onclick: () => act('sync', 'Copies are made') }, 'Synchronise'),
+      may.administrate() &&
+        waits &&
+        h('button', { onclick: () => act('sync', 'Synchronization started') }, 'Synchronize'),
       may.administrate() &&
         !one.leader &&
-        h('button', { class: 'risky', onclick: () => elect(where, name) }, 'Elect anyway…'),
+        h('button', { class: 'risky', onclick: () => elect(where, name) }, 'Force election…'),
     ),
     more.length > 0 && h('p', { class: 'card' }, more.join('; ')),
     takeovers.length > 0 &&
       h(
         'div',
         { class: 'card' },
-        h('b', { class: 'warn' }, 'Messages may be missing'),
+        h('b', { class: 'warn' }, 'Messages may have been lost'),
         takeovers.map((one) => h('p', null, one.says, ' (', moment(one.time), ')')),
-        may.administrate() && h('button', { onclick: () => act('acknowledge', 'Acknowledged') }, 'I know: acknowledge'),
+        may.administrate() &&
+          h('button', { onclick: () => act('acknowledge', 'Warning acknowledged') }, 'Acknowledge warning'),
       ),
     table(
-      'Copies',
+      'Replicas',
       [
-        { name: 'Node', small: true, show: (copy) => h('a', { href: to(['node', copy.node]) }, copy.node) },
+        { name: 'Node', small: true, show: (replica) => h('a', { href: to(['node', replica.node]) }, replica.node) },
+        { name: 'Role', small: true, show: (replica) => replica.role },
         {
-          name: 'Is',
+          name: 'State',
           small: true,
-          show: (copy) =>
-            h('span', { class: `tag ${tone[/** @type {keyof typeof tone} */ (copy.state)]}` }, copy.state),
+          show: (replica) =>
+            h('span', { class: `tag ${tone[/** @type {keyof typeof tone} */ (replica.state)]}` }, replica.state),
         },
         {
-          name: 'Because',
+          name: 'Details',
           small: true,
           text: true,
-          show: (copy) => [
-            copy.says,
-            copy.part > 0 && h('progress', { value: copy.part, 'aria-label': 'caught up' }),
-            copy.mend && h('p', null, h('b', null, copy.mend)),
+          show: (replica) => [
+            replica.detail,
+            replica.progress > 0 &&
+              h('progress', { value: replica.progress, 'aria-label': 'Synchronization progress' }),
+            replica.advice && h('p', null, h('b', null, replica.advice)),
           ],
         },
       ],
       all,
-      'No node has a copy.',
+      'No replicas.',
     ),
     (one.leaving ?? []).length > 0 &&
-      h('p', { class: 'none' }, `${one.leaving.join(' and ')} keep their copies until the new ones are in sync.`),
+      h(
+        'p',
+        { class: 'none' },
+        `The ${plural(one.leaving.length, 'replica')} on ${one.leaving.join(' and ')} will be removed once the new replicas are in sync.`,
+      ),
   );
 }
 
 /** @param {string} where @param {string} name */
 const elect = (where, name) =>
   dialog.destroy({
-    title: `Let any copy of ${name} lead?`,
-    costs: h(
+    title: `Force a leader election for ${name}?`,
+    consequences: h(
       'p',
       null,
-      'No node that certainly has everything is up. Another one may lead now, ',
-      h('b', null, 'and what it lacks is lost'),
-      ': confirmed messages among it. Better start the missing node, if it can be started.',
+      'No replica that is known to be in sync is available. A forced election promotes another replica. ',
+      h('b', null, 'Messages that it lacks are lost, including confirmed ones.'),
+      ' If possible, start the missing node instead.',
     ),
     name,
-    verb: 'Elect anyway',
-    done: 'The queue will be led by what copy there is',
+    verb: 'Force election',
+    done: 'Election requested',
     act: () => ask('POST', `${where}/actions`, { body: { action: 'elect' } }),
   });
 
@@ -290,50 +310,54 @@ export const consumers = (rows) =>
   table(
     'Consumers',
     [
-      { name: 'Tag', small: true, show: (row) => h('code', null, row.consumer_tag) },
+      { name: 'Consumer tag', small: true, show: (row) => h('code', null, row.consumer_tag) },
       {
         name: 'Channel',
         show: (row) => h('a', { href: to(['channel', row.channel_details.name]) }, row.channel_details.name),
       },
       { name: 'User', show: (row) => row.channel_details.user },
       { name: 'Node', show: (row) => row.channel_details.node },
-      { name: 'Acknowledges', show: (row) => (row.ack_required ? 'yes' : 'no') },
+      { name: 'Ack required', show: (row) => (row.ack_required ? 'yes' : 'no') },
       {
         name: 'Prefetch',
         number: true,
         small: true,
-        show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'no limit'),
+        show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
       },
     ],
     rows,
-    'Nobody consumes: messages wait here.',
+    'No consumers.',
   );
 
-/** @param {any} one @param {any} explained */
+/** @param {any} one @param {any} explained null if the user cannot read the policies of the virtual host */
 const policy = (one, explained) =>
   h(
     'section',
     null,
-    h('div', { class: 'heading' }, h('h2', null, 'Why it is kept like this')),
+    h('div', { class: 'heading' }, h('h2', null, 'Policy and arguments')),
     h(
       'div',
       { class: 'card' },
-      h('p', null, explained.plan),
+      explained && h('p', null, explained.plan),
       facts(
-        ['Policy', one.policy ? h('a', { href: to(['policies'], { name: one.policy }) }, one.policy) : 'none'],
-        one.operator_policy && ['Operator’s policy', one.operator_policy],
-        ['In force by policy', shownArguments(one.effective_policy_definition) || 'nothing'],
-        ['Arguments of the queue', shownArguments(one.arguments) || 'none'],
+        explained && [
+          'Policy',
+          one.policy ? h('a', { href: to(['policies'], { name: one.policy }) }, one.policy) : 'none',
+        ],
+        explained && one.operator_policy && ['Operator policy', one.operator_policy],
+        explained && ['Effective policy definition', shownArguments(one.effective_policy_definition) || 'none'],
+        ['Arguments', shownArguments(one.arguments) || 'none'],
       ),
-      h(
-        'details',
-        null,
-        h('summary', null, 'How each policy was judged'),
+      explained &&
         h(
-          'ul',
+          'details',
           null,
-          explained.because.map((/** @type {string} */ line) => h('li', null, line)),
+          h('summary', null, 'Policy evaluation'),
+          h(
+            'ul',
+            null,
+            explained.because.map((/** @type {string} */ line) => h('li', null, line)),
+          ),
         ),
-      ),
     ),
   );

@@ -1,35 +1,35 @@
-// All queues and streams. The node sorts, searches and pages them, so that ten thousand are as fast
-// as ten.
+// The list of queues and streams. The server sorts, filters and paginates it, so the response size
+// does not grow with the number of queues.
 
 import { ask, get, path } from '../lib/api.js';
-import { burrows } from '../lib/copies.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, number, rate } from '../lib/format.js';
+import { bytes, count, number, perSecond } from '../lib/format.js';
 import { Selection, list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { vhostForNew, who } from '../lib/who.js';
+import { replicaDots } from '../lib/replicas.js';
+import { may, vhostField, vhostForNew, who } from '../lib/who.js';
 
-/** Arguments of queues by name, with a sentence for each. @type {[string, string][]} */
+/** The suggested queue arguments, with hints. @type {[string, string][]} */
 export const ARGUMENTS = [
-  ['x-message-ttl', 'Messages are dropped, or dead-lettered, after so many milliseconds'],
-  ['x-expires', 'The queue is deleted when nobody has used it for so many milliseconds'],
-  ['x-max-length', 'So many messages at most'],
-  ['x-max-length-bytes', 'So many bytes of messages at most'],
-  ['x-overflow', 'What happens when it is full: drop-head, reject-publish or reject-publish-dlx'],
-  ['x-dead-letter-exchange', 'Where messages go that are rejected, expired or over the limit'],
-  ['x-dead-letter-routing-key', 'Their routing key then'],
-  ['x-max-priority', 'The highest priority that it tells apart, up to 255'],
-  ['x-single-active-consumer', 'true: one consumer at a time gets messages, the others stand by'],
-  ['x-delivery-limit', 'A message that comes back so often is dropped or dead-lettered'],
-  ['x-max-age', 'Streams: how long messages are kept, such as 7D or 12h'],
-  ['x-stream-max-segment-size-bytes', 'Streams: how large a part that is deleted at once may be'],
+  ['x-message-ttl', 'Milliseconds until a message expires and is dropped or dead-lettered'],
+  ['x-expires', 'Milliseconds until an unused queue is deleted'],
+  ['x-max-length', 'Maximum number of ready messages'],
+  ['x-max-length-bytes', 'Maximum total size of ready messages, in bytes'],
+  ['x-overflow', 'Behavior when the queue is full: drop-head, reject-publish or reject-publish-dlx'],
+  ['x-dead-letter-exchange', 'Exchange for messages that are rejected, expire or exceed a limit'],
+  ['x-dead-letter-routing-key', 'Routing key for dead-lettered messages'],
+  ['x-max-priority', 'Highest supported message priority, up to 255'],
+  ['x-single-active-consumer', 'If true, messages are delivered to one consumer at a time'],
+  ['x-delivery-limit', 'Number of redeliveries before a message is dropped or dead-lettered'],
+  ['x-max-age', 'Retention period of a stream, such as 7D or 12h'],
+  ['x-stream-max-segment-size-bytes', 'Maximum segment size of a stream. Retention deletes isDelete segments.'],
 ];
 
 /** @param {any} queue */
 export const stateOf = (queue) => (queue.state === 'running' ? 'well' : queue.state === 'down' ? 'bad' : 'warn');
 
-/** A zero that does not catch the eye. @param {number} n @param {(n: number) => string} [how] */
+/** Formats a number and mutes a zero. @param {number} n @param {(n: number) => string} [how] */
 export const quiet = (n, how = number) => (n ? how(n) : h('span', { class: 'zero' }, '0'));
 
 /** @type {import('../lib/list.js').Column[]} */
@@ -43,11 +43,11 @@ export const COLUMNS = [
   { name: 'Virtual host', sort: 'vhost', off: true, show: (row) => row.vhost },
   { name: 'Type', sort: 'type', show: (row) => row.type },
   {
-    name: 'Copies',
+    name: 'Replicas',
     sort: 'leader',
-    hint: 'Full: has everything. Open: is catching up. The large one leads.',
+    hint: 'Large dot: leader. Filled dot: in sync. Hollow dot: out of sync.',
     small: true,
-    show: burrows,
+    show: replicaDots,
   },
   {
     name: 'State',
@@ -58,8 +58,8 @@ export const COLUMNS = [
     name: 'Features',
     off: true,
     show: (row) => [
-      !row.durable && h('span', { class: 'tag' }, 'not durable'),
-      row.auto_delete && h('span', { class: 'tag' }, 'goes with its last consumer'),
+      !row.durable && h('span', { class: 'tag' }, 'transient'),
+      row.auto_delete && h('span', { class: 'tag' }, 'auto-delete'),
       row.exclusive && h('span', { class: 'tag' }, 'exclusive'),
       Object.keys(row.arguments ?? {}).length > 0 &&
         h('span', { class: 'tag', title: JSON.stringify(row.arguments) }, 'arguments'),
@@ -72,35 +72,45 @@ export const COLUMNS = [
     sort: 'messages_ready',
     number: true,
     small: true,
-    hint: 'Messages that wait for a consumer',
+    hint: 'Messages available for delivery',
     show: (row) => quiet(row.messages_ready),
   },
   {
     name: 'Unacked',
     sort: 'messages_unacknowledged',
     number: true,
-    hint: 'Delivered, and not acknowledged yet',
+    hint: 'Messages delivered but not yet acknowledged',
     show: (row) => quiet(row.messages_unacknowledged),
+  },
+  {
+    name: 'Total',
+    sort: 'messages',
+    number: true,
+    hint: 'Ready and unacked messages',
+    show: (row) => quiet(row.messages),
   },
   { name: 'Size', sort: 'message_bytes', number: true, show: (row) => quiet(row.message_bytes, bytes) },
   {
-    name: 'In /s',
+    name: 'Incoming',
+    hint: 'Messages published per second',
     sort: 'message_stats.publish_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.publish_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.publish_details.rate, perSecond),
   },
   {
-    name: 'Out /s',
+    name: 'Deliver / get',
+    hint: 'Messages delivered per second',
     sort: 'message_stats.deliver_get_details.rate',
     number: true,
-    show: (row) => quiet(row.message_stats?.deliver_get_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.deliver_get_details.rate, perSecond),
   },
   {
-    name: 'Acks /s',
+    name: 'Ack',
+    hint: 'Messages acknowledged per second',
     sort: 'message_stats.ack_details.rate',
     number: true,
     off: true,
-    show: (row) => quiet(row.message_stats?.ack_details.rate, rate),
+    show: (row) => quiet(row.message_stats?.ack_details.rate, perSecond),
   },
   { name: 'Consumers', sort: 'consumers', number: true, show: (row) => quiet(row.consumers) },
   {
@@ -108,12 +118,12 @@ export const COLUMNS = [
     sort: 'epoch',
     number: true,
     off: true,
-    hint: 'Grows by one with each new leader',
+    hint: 'Incremented on each leader change',
     show: (row) => number(row.epoch),
   },
 ];
 
-/** What the columns need: the rest stays at the node. */
+/** The fields that the columns need. Requesting only these keeps responses small. */
 export const FIELDS = [
   'name',
   'vhost',
@@ -132,6 +142,7 @@ export const FIELDS = [
   'arguments',
   'epoch',
   'consumers',
+  'messages',
   'messages_ready',
   'messages_unacknowledged',
   'message_bytes',
@@ -145,19 +156,24 @@ const ORDER = { sort: 'name' };
 /** @param {any} queue */
 const where = (queue) => path`queues/${queue.vhost}/${queue.name}`;
 
-/** Purges or deletes several, one after another, and stops at the first refusal. @param {any[]} rows @param {boolean} whole */
-function many(rows, whole) {
-  const messages = rows.reduce((sum, row) => sum + row.messages_ready + (whole ? row.messages_unacknowledged : 0), 0);
+/** Purges or deletes queues in sequence and stops at the first error. @param {any[]} rows @param {boolean} isDelete */
+function many(rows, isDelete) {
+  const messages = rows.reduce(
+    (sum, row) => sum + row.messages_ready + (isDelete ? row.messages_unacknowledged : 0),
+    0,
+  );
   const what = count(rows.length, 'queue');
   dialog.destroy({
-    title: whole ? `Delete ${what}?` : `Purge ${what}?`,
-    costs: [
+    title: isDelete ? `Delete ${what}?` : `Purge ${what}?`,
+    consequences: [
       h(
         'p',
         null,
         h('b', null, count(messages, 'message')),
-        ` ${messages === 1 ? 'is' : 'are'} lost for good`,
-        whole ? ', with the queues, their bindings and consumers.' : '. The queues stay.',
+        ' will be permanently deleted',
+        isDelete
+          ? `, along with ${what} and all bindings. Consumers will be canceled.`
+          : '. Unacked messages are not affected.',
       ),
       h(
         'p',
@@ -170,54 +186,62 @@ function many(rows, whole) {
       ),
     ],
     name: String(rows.length),
-    verb: whole ? 'Delete them' : 'Purge them',
-    done: whole ? `${what} deleted` : `${what} purged`,
+    verb: isDelete ? `Delete ${what}` : `Purge ${what}`,
+    done: isDelete ? `${what} deleted` : `${what} purged`,
     act: async () => {
-      for (const row of rows) await ask('DELETE', where(row) + (whole ? '' : '/contents'));
+      for (const row of rows) await ask('DELETE', where(row) + (isDelete ? '' : '/contents'));
       selection.clear();
     },
   });
 }
 
-const selection = new Selection((rows) => [
-  h('button', { onclick: () => many(rows, false) }, 'Purge…'),
-  h('button', { class: 'risky', onclick: () => many(rows, true) }, 'Delete…'),
-]);
+const selection = new Selection(
+  (rows) => [
+    h('button', { onclick: () => many(rows, false) }, 'Purge…'),
+    h('button', { class: 'risky', onclick: () => many(rows, true) }, 'Delete…'),
+  ],
+  (row) => may.use(row.vhost),
+);
 
 export function add() {
   dialog.ask({
-    title: 'New queue',
+    title: 'Add queue',
     fields: [
       { name: 'name', label: 'Name', required: true },
-      who.vhosts.length > 1 && {
-        name: 'vhost',
-        label: 'Virtual host',
-        kind: 'select',
-        options: who.vhosts,
-        value: vhostForNew(),
-      },
+      vhostField(),
       {
         name: 'type',
         label: 'Type',
         kind: 'select',
         options: [
-          ['classic', 'Queue'],
-          ['quorum', 'Quorum queue (counts deliveries)'],
-          ['stream', 'Stream (a log that many can read)'],
+          ['classic', 'Classic'],
+          ['quorum', 'Quorum (tracks delivery counts)'],
+          ['stream', 'Stream (append-only log)'],
         ],
       },
-      { name: 'durable', label: 'Survives a restart of all nodes', kind: 'check', value: true },
-      { name: 'auto_delete', label: 'Goes with its last consumer', kind: 'check' },
+      {
+        name: 'durable',
+        label: 'Durable',
+        hint: 'The queue survives a restart of all nodes.',
+        kind: 'check',
+        value: true,
+      },
+      {
+        name: 'auto_delete',
+        label: 'Auto-delete',
+        hint: 'The queue is deleted when its last consumer unsubscribes.',
+        kind: 'check',
+      },
       {
         name: 'arguments',
         label: 'Arguments',
         kind: 'pairs',
         options: ARGUMENTS,
-        hint: 'A policy can say most of this for many queues, and be changed later.',
+        hint: 'Arguments cannot be changed later. Most are also available as policy keys, which can.',
       },
     ],
-    verb: 'Make it',
-    done: ({ name }) => `Queue ${name} is there`,
+    verb: 'Add queue',
+    done: ({ name }) => `Queue ${name} added`,
     act: async ({ name, vhost = vhostForNew(), type, durable, auto_delete, arguments: given }) => {
       await ask('PUT', path`queues/${vhost}/${name}`, {
         body: {
@@ -242,15 +266,15 @@ export default () => ({
       order: ORDER,
       key: (row) => `${row.vhost}/${row.name}`,
       selection,
-      tools: h('button', { class: 'main', onclick: add }, 'New queue'),
+      tools: may.create() && h('button', { class: 'main', onclick: add }, 'Add queue…'),
       empty: [
-        h('p', null, 'There are no queues yet. Applications make theirs when they connect, or you make one here.'),
-        h('button', { class: 'main', onclick: add }, 'New queue'),
+        h('p', null, 'No queues. Applications usually declare their queues when they connect.'),
+        may.create() && h('button', { class: 'main', onclick: add }, 'Add queue…'),
       ],
     }),
 });
 
-/** Names of queues, for fields. @param {string} vhost */
+/** Queue names to suggest in forms. @param {string} vhost */
 export const names = async (vhost) =>
   (await get(path`queues/${vhost}`, { columns: 'name', page: 1, page_size: 500 })).items.map(
     (/** @type {any} */ queue) => queue.name,

@@ -1,17 +1,14 @@
-// What happened lately, and who did what.
+// Recent cluster events and the changes that users made.
 
 import { get } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { clock, moment } from '../lib/format.js';
 import { list, local } from '../lib/list.js';
 
-const KINDS = { node: 'node', leader: 'leaders', alarm: 'alarm', policy: 'policy', change: 'change' };
-const VERBS = { deleted: 'deleted', set: 'set', 'asked for': 'asked for' };
-
-/** A change is told by its path in the API. @param {any} note */
-function told(note) {
+/** The text of an event. A change consists of a verb and a URL-encoded API path. @param {any} note */
+function describe(note) {
   if (note.kind !== 'change') return note.says;
-  const verb = Object.keys(VERBS).find((verb) => note.says.startsWith(verb)) ?? '';
+  const verb = note.says.slice(0, note.says.lastIndexOf(' '));
   const parts = note.says
     .slice(verb.length + 1)
     .split('/')
@@ -32,30 +29,26 @@ export default () => ({
     h(
       'p',
       { class: 'none' },
-      'Nodes that come and go, queues that get another leader, alarms, policies, and who changed what. Nodes keep the last thousand notes in memory; their logs have more.',
+      'Node state changes, leader changes, alarms, policy updates and changes made by users. Each node keeps its last 1000 events in memory; see the logs for older events.',
     ),
     list({
-      of: 'notes',
+      of: 'events',
       columns: [
         {
-          name: 'When',
+          name: 'Time',
           small: true,
           show: (row) => [clock(row.at), ' ', h('small', { class: 'zero' }, moment(row.at))],
         },
         {
-          name: 'Kind',
+          name: 'Type',
           show: (row) =>
-            h(
-              'span',
-              { class: `tag ${row.kind === 'alarm' || / is down/.test(row.says) ? 'bad' : ''}` },
-              KINDS[/** @type {keyof typeof KINDS} */ (row.kind)] ?? row.kind,
-            ),
+            h('span', { class: `tag ${row.kind === 'alarm' || / is down/.test(row.says) ? 'bad' : ''}` }, row.kind),
         },
-        { name: 'What', small: true, text: true, show: told },
+        { name: 'Event', small: true, text: true, show: describe },
       ],
       answer,
       key: (row) => `${row.at} ${row.says}`,
-      empty: 'Nothing has happened since the nodes started.',
+      empty: 'No events since the nodes started.',
     }),
   ],
 });

@@ -1,4 +1,4 @@
-// One user: what it may do, its limits.
+// One user: tags, limits, permissions and topic permissions.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -11,8 +11,8 @@ import { edit, tagsOf } from './users.js';
 
 /** @type {[string, string][]} */
 const LIMITS = [
-  ['max-connections', 'Connections at most'],
-  ['max-channels', 'Channels at most'],
+  ['max-connections', 'Max connections'],
+  ['max-channels', 'Max channels'],
 ];
 
 /** @param {string} name */
@@ -33,14 +33,14 @@ export default function user(name) {
       const remove = () =>
         dialog.destroy({
           title: `Delete user ${name}?`,
-          costs: h(
+          consequences: h(
             'p',
             null,
-            'Applications that log in as it are turned away from then on. Its permissions go with it; queues and messages stay.',
+            'Applications can no longer log in as this user. The user’s permissions are deleted; queues and messages are not affected.',
           ),
           name,
-          verb: 'Delete it',
-          done: `${name} is deleted`,
+          verb: 'Delete user',
+          done: `User ${name} deleted`,
           act: async () => {
             await ask('DELETE', where);
             location.hash = to(['users']);
@@ -49,44 +49,50 @@ export default function user(name) {
       const close = () =>
         dialog.ask({
           title: `Close all connections of ${name}?`,
-          about: h('p', null, 'Most clients connect again at once.'),
-          verb: 'Close them',
+          about: h('p', null, 'Most clients reconnect immediately.'),
+          verb: 'Close connections',
           danger: true,
-          done: () => 'Its connections are closed',
+          done: () => 'Connections closed',
           act: () => ask('DELETE', path`connections/username/${name}`),
         });
       const allowTopics = () =>
         dialog.ask({
-          title: `Routing keys of ${name}`,
+          title: `Set topic permissions for ${name}`,
           fields: [
             { name: 'vhost', label: 'Virtual host', kind: 'select', options: who.vhosts },
             { name: 'exchange', label: 'Topic exchange', value: 'amq.topic' },
-            { name: 'write', label: 'May publish with', value: '.*', code: true },
             {
-              name: 'read',
-              label: 'May bind with',
+              name: 'write',
+              label: 'Write',
+              hint: 'A regular expression for the routing keys that the user can publish with.',
               value: '.*',
               code: true,
-              hint: 'Regular expressions for routing keys.',
+            },
+            {
+              name: 'read',
+              label: 'Read',
+              value: '.*',
+              code: true,
+              hint: 'A regular expression for the routing keys that the user can bind with.',
             },
           ],
-          verb: 'Set',
-          done: () => 'Routing keys are limited',
+          verb: 'Set topic permissions',
+          done: () => 'Topic permissions set',
           act: ({ vhost, ...body }) => ask('PUT', path`topic-permissions/${vhost}/${name}`, { body }),
         });
       const free = (/** @type {any} */ row) =>
         dialog.run(
           () => ask('DELETE', path`topic-permissions/${row.vhost}/${name}`, { query: { exchange: row.exchange } }),
-          'All routing keys are allowed again',
+          'Topic permissions cleared',
         );
       return [
         h('p', { class: 'sub' }, tagsOf(one.tags)),
         h(
           'div',
           { class: 'acts' },
-          h('button', { onclick: () => edit(one) }, 'Password and tags…'),
-          h('button', { onclick: () => limit(path`user-limits/${name}`, name, one.limits, LIMITS) }, 'Limits…'),
-          h('button', { class: 'risky apart', onclick: close }, 'Close its connections…'),
+          h('button', { onclick: () => edit(one) }, 'Edit password and tags…'),
+          h('button', { onclick: () => limit(path`user-limits/${name}`, name, one.limits, LIMITS) }, 'Set limits…'),
+          h('button', { class: 'risky apart', onclick: close }, 'Close connections…'),
           h('button', { class: 'risky', onclick: remove }, 'Delete…'),
         ),
         h('div', { class: 'card' }, facts(...limitRows(one.limits, LIMITS))),
@@ -97,25 +103,25 @@ export default function user(name) {
           h(
             'div',
             { class: 'heading' },
-            h('h2', null, 'Routing keys'),
-            h('button', { onclick: allowTopics }, 'Limit…'),
+            h('h2', null, 'Topic permissions'),
+            h('button', { onclick: allowTopics }, 'Set topic permissions…'),
           ),
           table(
-            'Routing keys',
+            'Topic permissions',
             [
               { name: 'Virtual host', show: (row) => row.vhost },
               { name: 'Exchange', small: true, show: (row) => row.exchange },
-              { name: 'May publish with', small: true, show: (row) => h('code', null, row.write) },
-              { name: 'May bind with', show: (row) => h('code', null, row.read) },
+              { name: 'Write', small: true, show: (row) => h('code', null, row.write) },
+              { name: 'Read', show: (row) => h('code', null, row.read) },
               {
                 name: '',
                 number: true,
                 small: true,
-                show: (row) => h('button', { class: 'quiet', onclick: () => free(row) }, 'Lift'),
+                show: (row) => h('button', { class: 'quiet', onclick: () => free(row) }, 'Clear'),
               },
             ],
             topics,
-            'It may use all routing keys of topic exchanges.',
+            'No topic permissions. The user can use any routing key on topic exchanges.',
           ),
         ),
       ];

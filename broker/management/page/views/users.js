@@ -1,4 +1,4 @@
-// All users.
+// The list of users.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -9,25 +9,25 @@ import { who } from '../lib/who.js';
 
 const ORDER = { sort: 'name' };
 
-/** What each tag lets a user do here. Applications need none. @type {[string, string][]} */
+/** The management access that each tag grants. AMQP clients need no tag. @type {[string, string][]} */
 const TAGS = [
-  ['', 'nothing here: for applications'],
-  ['management', 'this page, for their own virtual hosts'],
-  ['policymaker', 'the same, and policies'],
-  ['monitoring', 'see everything, change nothing'],
-  ['administrator', 'everything'],
+  ['', 'none: messaging only, no management access'],
+  ['management', 'management: own virtual hosts'],
+  ['policymaker', 'policymaker: own virtual hosts and their policies'],
+  ['monitoring', 'monitoring: own virtual hosts, and all statistics'],
+  ['administrator', 'administrator: full access'],
 ];
 
 /** @param {string[]} tags */
 export const tagsOf = (tags) =>
   tags.length ? tags.map((tag) => [h('span', { class: 'tag' }, tag), ' ']) : h('span', { class: 'zero' }, 'none');
 
-/** @param {any} [user] one that is there */
+/** @param {any} [user] the existing user, when editing */
 export function edit(user) {
   const secret = () => btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(18)))).replace(/[+/]/g, 'x');
   const tags = user?.tags.join(',') ?? '';
   const box = dialog.ask({
-    title: user ? `Change ${user.name}` : 'New user',
+    title: user ? `Edit user ${user.name}` : 'Add user',
     fields: [
       !user && { name: 'name', label: 'Name', required: true },
       {
@@ -35,7 +35,7 @@ export function edit(user) {
         label: user ? 'New password' : 'Password',
         kind: 'password',
         required: !user,
-        hint: user ? 'Leave it empty to keep the present one. A new one ends this user’s sessions.' : '',
+        hint: user ? 'Leave empty to keep the current password. Changing it ends the user’s sessions.' : '',
       },
       h(
         'button',
@@ -48,29 +48,26 @@ export function edit(user) {
             field.select();
           },
         },
-        'Make one up',
+        'Generate password',
       ),
       {
         name: 'tag',
-        label: 'May do here',
+        label: 'Tags',
         kind: 'select',
-        // Tags that were set otherwise stay as they are until somebody chooses others.
+        // Keep a custom combination of tags selectable, so that saving does not replace it.
         options: TAGS.some(([tag]) => tag === tags) ? TAGS : [[tags, tags], ...TAGS],
         value: tags,
       },
       !user && {
         name: 'vhost',
-        label: 'May use everything in',
+        label: 'Grant full permissions in virtual host',
         kind: 'select',
-        options: [
-          ['', 'no virtual host yet'],
-          .../** @type {[string, string][]} */ (who.vhosts.map((vhost) => [vhost, vhost])),
-        ],
+        options: [['', '(none)'], .../** @type {[string, string][]} */ (who.vhosts.map((vhost) => [vhost, vhost]))],
         value: who.vhost || '/',
       },
     ],
-    verb: user ? 'Change' : 'Make it',
-    done: ({ name }) => (user ? `${user.name} is changed` : `User ${name} is there`),
+    verb: user ? 'Save' : 'Add user',
+    done: ({ name }) => (user ? `User ${user.name} updated` : `User ${name} added`),
     act: async ({ name = user?.name, password, tag, vhost }) => {
       const known =
         user && !password
@@ -92,11 +89,10 @@ export default () => ({
       of: 'users',
       columns: [
         { name: 'Name', sort: 'name', small: true, show: (row) => h('a', { href: to(['user', row.name]) }, row.name) },
-        { name: 'May do here', sort: 'tags', small: true, show: (row) => tagsOf(row.tags) },
+        { name: 'Tags', sort: 'tags', small: true, show: (row) => tagsOf(row.tags) },
         {
           name: 'Virtual hosts',
-          show: (row) =>
-            Object.keys(row.permissions ?? {}).join(', ') || h('span', { class: 'bad' }, 'none: it cannot connect'),
+          show: (row) => Object.keys(row.permissions ?? {}).join(', ') || h('span', { class: 'bad' }, 'no access'),
         },
         {
           name: 'Limits',
@@ -109,7 +105,7 @@ export default () => ({
       answer,
       order: ORDER,
       key: (row) => row.name,
-      tools: h('button', { class: 'main', onclick: () => edit() }, 'New user'),
-      empty: 'There is no user.',
+      tools: h('button', { class: 'main', onclick: () => edit() }, 'Add user…'),
+      empty: 'No users.',
     }),
 });

@@ -1,4 +1,4 @@
-// One virtual host: who may use it, its limits.
+// One virtual host: settings, limits and permissions.
 
 import { ask, get, or, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -12,8 +12,8 @@ import { edit } from './vhosts.js';
 
 /** @type {[string, string][]} */
 const LIMITS = [
-  ['max-connections', 'Connections at most'],
-  ['max-queues', 'Queues at most'],
+  ['max-connections', 'Max connections'],
+  ['max-queues', 'Max queues'],
 ];
 
 /** @param {string} name */
@@ -35,15 +35,15 @@ export default function vhost(name) {
       const remove = () =>
         dialog.destroy({
           title: `Delete virtual host ${name}?`,
-          costs: h(
+          consequences: h(
             'p',
             null,
             h('b', null, `${count(queues, 'queue')} with ${count(one.messages, 'message')}`),
-            ', its exchanges, policies and permissions are gone for good, and its clients are disconnected.',
+            ' will be permanently deleted, along with all exchanges, policies and permissions of the virtual host. Its clients will be disconnected.',
           ),
           name,
-          verb: 'Delete all of it',
-          done: `${name} is deleted`,
+          verb: 'Delete virtual host',
+          done: `Virtual host ${name} deleted`,
           act: async () => {
             await ask('DELETE', where);
             who.vhosts = who.vhosts.filter((other) => other !== name);
@@ -57,14 +57,14 @@ export default function vhost(name) {
           h(
             'div',
             { class: 'acts' },
-            h('button', { onclick: () => edit(one) }, 'Change…'),
-            h('button', { onclick: () => limit(path`vhost-limits/${name}`, name, one.limits, LIMITS) }, 'Limits…'),
+            h('button', { onclick: () => edit(one) }, 'Edit…'),
+            h('button', { onclick: () => limit(path`vhost-limits/${name}`, name, one.limits, LIMITS) }, 'Set limits…'),
             h(
               'button',
               {
                 class: 'risky apart',
                 disabled: one.protected_from_deletion,
-                title: one.protected_from_deletion ? 'It is protected: see “Change”' : null,
+                title: one.protected_from_deletion ? 'Deletion protection is enabled. Disable it under “Edit”.' : null,
                 onclick: remove,
               },
               'Delete…',
@@ -76,9 +76,9 @@ export default function vhost(name) {
           facts(
             ['Queues', number(queues)],
             ['Messages', number(one.messages)],
-            ['Queues without a type are', one.default_queue_type],
-            ['Every message is copied for tracing', one.tracing ? 'yes' : 'no'],
-            ['Protected from deletion', one.protected_from_deletion ? 'yes' : 'no'],
+            ['Default queue type', one.default_queue_type],
+            ['Firehose tracing', one.tracing ? 'enabled' : 'disabled'],
+            ['Deletion protection', one.protected_from_deletion ? 'enabled' : 'disabled'],
             ...limitRows(one.limits, LIMITS),
           ),
         ),

@@ -1,9 +1,9 @@
-// All virtual hosts.
+// The list of virtual hosts.
 
 import { ask, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { rate } from '../lib/format.js';
+import { perSecond } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may, who } from '../lib/who.js';
@@ -11,36 +11,36 @@ import { quiet } from './queues.js';
 
 const ORDER = { sort: 'name' };
 
-/** @param {any} [one] one that is there */
+/** @param {any} [one] the existing virtual host, when editing */
 export const edit = (one) =>
   dialog.ask({
-    title: one ? `Change ${one.name}` : 'New virtual host',
+    title: one ? `Edit virtual host ${one.name}` : 'Add virtual host',
     fields: [
       !one && { name: 'name', label: 'Name', required: true },
       { name: 'description', label: 'Description', value: one?.description },
       {
         name: 'default_queue_type',
-        label: 'Queues without a type are',
+        label: 'Default queue type',
         kind: 'select',
         options: ['classic', 'quorum', 'stream'],
         value: one?.default_queue_type ?? 'classic',
       },
       {
         name: 'protected_from_deletion',
-        label: 'Cannot be deleted',
+        label: 'Deletion protection',
         kind: 'check',
         value: one?.protected_from_deletion,
       },
       {
         name: 'tracing',
-        label: 'Copy every message to amq.rabbitmq.trace',
+        label: 'Firehose tracing',
         kind: 'check',
         value: one?.tracing,
-        hint: 'For finding faults: it costs as much as the messages themselves.',
+        hint: 'Copies every message to amq.rabbitmq.trace. Use it for debugging only: each copy costs as much as the original.',
       },
     ],
-    verb: one ? 'Change' : 'Make it',
-    done: ({ name }) => (one ? `${one.name} is changed` : `Virtual host ${name} is there`),
+    verb: one ? 'Save' : 'Add virtual host',
+    done: ({ name }) => (one ? `Virtual host ${one.name} updated` : `Virtual host ${name} added`),
     act: async ({ name = one?.name, ...body }) => {
       await ask('PUT', path`vhosts/${name}`, { body: { ...body, tags: one?.tags ?? [] } });
       if (!who.vhosts.includes(name)) who.vhosts.push(name);
@@ -70,23 +70,24 @@ export default () => ({
           number: true,
           show: (row) => quiet(row.messages_unacknowledged),
         },
+        { name: 'Total', sort: 'messages', number: true, show: (row) => quiet(row.messages) },
         {
-          name: 'In /s',
+          name: 'Publish',
           sort: 'message_stats.publish_details.rate',
           number: true,
-          show: (row) => quiet(row.message_stats?.publish_details.rate, rate),
+          show: (row) => quiet(row.message_stats?.publish_details.rate, perSecond),
         },
         {
-          name: 'Out /s',
+          name: 'Deliver / get',
           sort: 'message_stats.deliver_get_details.rate',
           number: true,
-          show: (row) => quiet(row.message_stats?.deliver_get_details.rate, rate),
+          show: (row) => quiet(row.message_stats?.deliver_get_details.rate, perSecond),
         },
       ],
       answer,
       order: ORDER,
       key: (row) => row.name,
-      tools: may.administrate() && h('button', { class: 'main', onclick: () => edit() }, 'New virtual host'),
-      empty: 'There is no virtual host.',
+      tools: may.administrate() && h('button', { class: 'main', onclick: () => edit() }, 'Add virtual host…'),
+      empty: 'No virtual hosts.',
     }),
 });
