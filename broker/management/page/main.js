@@ -69,7 +69,7 @@ async function refresh() {
   };
   try {
     const [route = '', vhost] = here().parts;
-    await checkPermissions(['queue', 'exchange'].includes(route) ? vhost : undefined);
+    await checkPermissions(['queue', 'exchange'].includes(route) ? vhost : (here().query.get('vhost') ?? undefined));
     const data = await now.load((part) => isNew && render(part));
     if (mine !== turn) return;
     render(data);

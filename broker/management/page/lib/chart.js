@@ -33,7 +33,8 @@ export function rates(details) {
 const HEIGHT = 150;
 const TOP = 8;
 const BOTTOM = 20;
-const LEFT = 48;
+/** Wide enough for the longest axis label, such as "50.0 GiB". */
+const LEFT = 60;
 
 /** Rounds an axis maximum up to 1, 2, 2.5 or 5 times a power of ten, in the displayed unit. @param {number} max @param {boolean} inBytes */
 function round(max, inBytes) {

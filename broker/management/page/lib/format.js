@@ -32,7 +32,7 @@ function scaled(n, base, units) {
 
 /** An axis label: 12 k. @param {number} n */
 export function short(n) {
-  if (Math.abs(n) < 10 && n % 1) return String(Number(n.toPrecision(2)));
+  if (Math.abs(n) < 100 && n % 1) return String(Number(n.toPrecision(3)));
   const [text, unit] = scaled(n, 1000, ['', 'k', 'M', 'G', 'T']);
   return Number(text) + (unit ? THIN + unit : '');
 }

@@ -8,6 +8,9 @@ import { to } from '../lib/place.js';
 import { noClients, who } from '../lib/who.js';
 import { quiet } from './queues.js';
 
+/** @param {number} n */
+const bytesPerSecond = (n) => `${bytes(n)}/s`;
+
 /** @type {import('../lib/list.js').Column[]} */
 const COLUMNS = [
   {
@@ -27,7 +30,8 @@ const COLUMNS = [
   {
     name: 'State',
     sort: 'state',
-    show: (row) => h('span', { class: `tag ${row.state === 'running' ? 'well' : 'warn'}` }, row.state ?? 'running'),
+    show: ({ state }) =>
+      h('span', { class: `tag ${!state || state === 'running' ? 'well' : 'warn'}` }, state ?? 'running'),
   },
   { name: 'TLS', sort: 'ssl', show: (row) => (row.ssl ? row.ssl_protocol : h('span', { class: 'zero' }, 'no')) },
   {
@@ -41,13 +45,13 @@ const COLUMNS = [
     name: 'From client',
     sort: 'recv_oct_details.rate',
     number: true,
-    show: (row) => [quiet(row.recv_oct_details?.rate, bytes), '/s'],
+    show: (row) => quiet(row.recv_oct_details?.rate, bytesPerSecond),
   },
   {
     name: 'To client',
     sort: 'send_oct_details.rate',
     number: true,
-    show: (row) => [quiet(row.send_oct_details?.rate, bytes), '/s'],
+    show: (row) => quiet(row.send_oct_details?.rate, bytesPerSecond),
   },
   { name: 'Connected', sort: 'connected_at', number: true, show: (row) => moment(row.connected_at) },
 ];

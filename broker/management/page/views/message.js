@@ -4,7 +4,7 @@ import { get, path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { clock } from '../lib/format.js';
 import { here, replace, to } from '../lib/place.js';
-import { usableVhosts, vhostForNew, who } from '../lib/who.js';
+import { may, usableVhosts, vhostForNew, who } from '../lib/who.js';
 
 const TONES = {
   received: 'well',
@@ -45,15 +45,17 @@ const where = (event) =>
 
 export default () => {
   const { query } = here();
-  const [id, vhost] = [query.get('id') ?? '', query.get('vhost') ?? vhostForNew()];
+  const id = query.get('id') ?? '';
+  // Evaluated late, because the user's virtual hosts may still be loading when the view opens.
+  const vhost = () => query.get('vhost') ?? vhostForNew();
   const find = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    replace(to(['message'], { id: String(form.get('id')), vhost: String(form.get('vhost') ?? vhost) }));
+    replace(to(['message'], { id: String(form.get('id')), vhost: String(form.get('vhost') ?? vhost()) }));
   };
   return {
     title: 'Message trace',
-    load: () => (id ? get(path`vhosts/${vhost}/messages/${id}`) : null),
+    load: () => (id && may.use(vhost()) ? get(path`vhosts/${vhost()}/messages/${id}`) : null),
     show: (/** @type {any} */ found) => [
       h(
         'form',
@@ -73,11 +75,12 @@ export default () => {
         who.vhosts.length > 1 &&
           h(
             'select',
-            { name: 'vhost', class: 'narrow', 'aria-label': 'Virtual host of the message', value: vhost },
+            { name: 'vhost', class: 'narrow', 'aria-label': 'Virtual host of the message', value: vhost() },
             usableVhosts().map((name) => h('option', { value: name }, name)),
           ),
-        h('button', { class: 'main' }, 'Search'),
+        h('button', { class: 'main', disabled: !may.create() }, 'Search'),
       ),
+      !may.use(vhost()) && h('p', { class: 'none' }, 'Message tracing requires permissions in the virtual host.'),
       !found &&
         h(
           'p',
@@ -124,7 +127,7 @@ export default () => {
                 null,
                 h('b', null, NAMES[event.event] ?? event.event),
                 ' in ',
-                h('a', { href: to(['queue', vhost, event.queue]) }, event.queue),
+                h('a', { href: to(['queue', vhost(), event.queue]) }, event.queue),
                 h('p', null, where(event)),
               ),
             ),

@@ -159,7 +159,10 @@ function numbers({ queue_totals: totals, message_stats: stats, object_totals: ob
       tile(
         'Connections',
         number(objects.connections),
-        `${count(objects.channels, 'channel')}, ${count(objects.consumers, 'consumer')}`,
+        [
+          `${count(objects.channels, 'channel')}, `,
+          h('span', { class: 'nowrap' }, count(objects.consumers, 'consumer')),
+        ],
         to(['connections']),
       ),
     ),
