@@ -55,6 +55,8 @@ def answers(node: Node) -> dict[str, str]:
 
     for path, body in MADE:
         note("PUT", path, body, ["guest:guest", "guest:guest", "reader:p"])
+    # Release 0.1.0 also showed the reader virtual hosts in which it has no permissions.
+    assert ask(node, "PUT", "permissions/%2F/reader", ALL)[0] == "200"
     # A shovel is listed once its node has started it.
     eventually("a shovel", lambda: node.get("/api/shovels"))
     note("GET", "queues", None, ["nobody:p", "nobody:wrong"])

@@ -135,7 +135,7 @@ def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
     lacks = {asked: (said, now[asked]) for asked, said in before.items() if set(said.split()) - set(now[asked].split())}
     assert not lacks and before.keys() == now.keys(), lacks
     assert dialect.ask(node, "GET", "nodes?columns=name") == ["200", "[]", "[].name"]
-    assert dialect.ask(node, "GET", "queues/%2F", login="reader:p") == ["401", "not_authorised"]
+    assert dialect.ask(node, "GET", "queues/shop", login="reader:p") == ["401", "not_authorised"]
     node.stop()
     cluster.run(node, WARREN_HTTP__DIALECT="rabbitmq")
     eventually("started again", in_sync(node, "plain", 3))
@@ -206,6 +206,15 @@ class Client(threading.Thread):
         channel.basic_ack(method.delivery_tag)
 
 
+def unowned_link_runs(node: Node) -> None:
+    """A shovel of the earlier release has no owner. It keeps running, and `warren status` names it."""
+    with pika.BlockingConnection(node.parameters()) as connection:
+        connection.channel().basic_publish("", "outgoing", b"across")
+    eventually("shovelled", lambda: node.get("/api/queues/shop/incoming")["messages"] == 1)
+    status = subprocess.run([WARREN, "status", "--node", node.http], check=True, capture_output=True, text=True).stdout
+    assert "shovel 'across' in vhost '/'" in status, status
+
+
 def upgrade(program: str) -> None:
     """Two nodes forth and back again, then all three; a client works at each."""
     with released(program) as cluster:
@@ -213,6 +222,9 @@ def upgrade(program: str) -> None:
         fill(cluster, delay=3600 * 1000)
         with pika.BlockingConnection(one.parameters()) as connection:
             connection.channel().queue_declare("upgraded", durable=True)
+        across = {"src-uri": "amqp:///%2F", "src-queue": "outgoing", "dest-uri": "amqp:///shop", "dest-queue": "incoming"}
+        subprocess.run([program, "parameters", "set", "shovel", "across", json.dumps(across), "--node", one.http],
+                       check=True, stdout=subprocess.DEVNULL)
         clients = [Client(node) for node in cluster.nodes]
         eventually("at work", lambda: all(client.confirmed for client in clients))
         steps = [(one, WARREN), (two, WARREN), (two, program), (one, program), (one, WARREN), (two, WARREN), (three, WARREN)]
@@ -238,6 +250,7 @@ def upgrade(program: str) -> None:
         assert confirmed <= set(got), f"{len(confirmed - set(got))} of {len(confirmed)} are lost"
         assert twice <= PREFETCH * len(steps), "more came again than the clients of stopped nodes had"
         look(cluster, came_due=False)
+        unowned_link_runs(one)
         for words in OLD_COMMANDS:
             subprocess.run([program, *words.split(), "--node", one.http], check=True, stdout=subprocess.DEVNULL)
     print(f"{len(steps)} restarts, forth and back: {len(confirmed)} confirmed, none lost, {twice} twice, at most "

@@ -194,6 +194,8 @@ pub struct HttpConfig {
     /// port and 15692 is free.
     #[serde(deserialize_with = "address::read_if_any")]
     pub metrics_listen: Option<SocketAddr>,
+    /// Whether `/metrics` at `listen` needs no login. Otherwise it needs the tag `monitoring`.
+    pub public_metrics: bool,
     /// The folder of a test cluster on this machine whose nodes may be hurt from the management page.
     pub drills: Option<PathBuf>,
     /// The node's certificate for HTTPS and the intermediate ones up to its authority, as PEM.
@@ -434,6 +436,7 @@ impl Default for HttpConfig {
             listen: SocketAddr::from(([127, 0, 0, 1], 15672)),
             advertise: None,
             metrics_listen: None,
+            public_metrics: true,
             drills: None,
             certificate: None,
             key: None,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use warren_amqp::FieldTable;
 use warren_oauth::is_token;
 pub use warren_oauth::{Grants, TokenError};
@@ -37,11 +38,12 @@ pub enum Proof {
 }
 
 /// Who a client is.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Identity {
     /// The user's name.
     pub name: String,
     /// What the user may do, if an access token says it. Otherwise the catalog does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<Grants>>,
 }
 

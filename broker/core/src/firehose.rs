@@ -73,7 +73,7 @@ impl Traced {
 
 /// A message's properties by name, as clients may see them.
 fn said(properties: &Properties) -> FieldTable {
-    let shown = copies::shown(properties.as_bytes()).and_then(|shown| Properties::parse(&shown).ok());
+    let shown = Properties::parse(&copies::shown_unqueued(properties.as_bytes())).ok();
     let said = shown.as_ref().unwrap_or(properties).to_builder();
     let number =
         |n: u64| i32::try_from(n).map_or_else(|_| Value::I64(i64::try_from(n).unwrap_or(i64::MAX)), Value::I32);

@@ -3,7 +3,7 @@
 //! the traits in [`ports`].
 //!
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
-//!   `local_channel.rs`: a channel for requests without a connection
+//!   `local_channel.rs`, `local_publish.rs`: a channel and a publish for requests without a connection
 //! - `tally.rs`: counters of what clients do; `clients.rs`: reports on connections and channels
 //! - `auth.rs`: finds out who clients are; `passwords.rs`: compares passwords with their hashes;
 //!   `hashes.rs`: hashes that others have made; `guesses.rs`: slows down those who guess;
@@ -11,12 +11,14 @@
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
 //!   recognize each other; `vhosts.rs`: metadata of virtual hosts
 //! - `standby.rs`: whether this site is the active one or a standby
-//! - `operations`: what users do to exchanges, queues and bindings, and their permissions
-//! - `routing`: from an exchange to queues; `arguments.rs`: conversion of field tables
+//! - `authorization.rs`: the one place that decides who may do what; `owned.rs`: the owners of links
+//! - `operations`: what users do to exchanges, queues and bindings
+//! - `routing`: from an exchange to queues; `delivery.rs`: a stored message as readers see it;
+//!   `arguments.rs`: conversion of field tables
 //! - `shard`: the queues' threads and their disk; `peer`: links to the other nodes; `direct.rs`:
 //!   direct reply-to
 //! - `transfer`: dead letters, and other messages that move from queue to queue; `redrive.rs`: dead
-//!   letters that go back
+//!   letters that go back; `first_death.rs`: where they go back to
 //! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host;
 //!   `traces.rs`: what happened to single messages
 //! - `backup`: messages read out of the store for backups, and brought back
@@ -24,18 +26,23 @@
 
 pub mod arguments;
 pub mod auth;
+pub mod authorization;
 pub mod backup;
 pub mod batch;
 pub mod clients;
+pub mod delivery;
 pub mod descriptors;
 pub mod direct;
 pub mod events;
 pub mod firehose;
+mod first_death;
 mod guesses;
 pub mod hashes;
 pub mod identity;
 pub mod local_channel;
+pub mod local_publish;
 pub mod operations;
+pub mod owned;
 pub mod passwords;
 pub mod peer;
 pub mod ports;

@@ -42,13 +42,21 @@ pub struct Got {
     pub offset: Offset,
     /// Whether it may have been delivered before.
     pub redelivered: bool,
-    /// The message.
+    /// The number of earlier deliveries, if the queue counts them.
+    pub count: Option<u32>,
+    /// The message as it is stored; see [`crate::delivery::prepare`].
     pub message: Message,
     /// The number of messages left in the queue.
     pub left: u64,
 }
 
-/// What became of a publish. If it went to several queues, the last of these that holds for any.
+impl Got {
+    fn of(found: Option<(Offset, bool, Message, u64)>, count: Option<u32>) -> Option<Self> {
+        found.map(|(offset, redelivered, message, left)| Self { offset, redelivered, count, message, left })
+    }
+}
+
+/// The result of a publish. If it went to several queues, the worst outcome wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// Every queue has confirmed it.
@@ -155,9 +163,7 @@ impl LocalChannel {
         let Session { process, connection, channel, .. } = self.session;
         let answer = self.ask(queue, number, Local::Get(ConsumerKey { process, connection, channel, number }));
         match answer.await? {
-            ToChannel::Got { found, .. } => {
-                Ok(found.map(|(offset, redelivered, message, left)| Got { offset, redelivered, message, left }))
-            }
+            ToChannel::Got { found, count, .. } => Ok(Got::of(found, count)),
             _ => Err(Gone),
         }
     }
@@ -177,12 +183,11 @@ impl LocalChannel {
         let mut got = Vec::new();
         for _ in numbers {
             let answer = self.next(|event| match event {
-                ToChannel::Got { found, .. } => Some(Ok(found.clone())),
+                ToChannel::Got { found, count, .. } => Some(Ok(Got::of(found.clone(), *count))),
                 ToChannel::Gone { .. } => Some(Err(Gone)),
                 _ => None,
             });
-            let found = answer.await.ok_or(Gone)??;
-            got.extend(found.map(|(offset, redelivered, message, left)| Got { offset, redelivered, message, left }));
+            got.extend(answer.await.ok_or(Gone)??);
         }
         Ok(got)
     }

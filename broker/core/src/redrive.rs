@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
-use warren_membership::catalog::State;
+use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
+use warren_membership::catalog::{State, Verb};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId};
 
+use crate::first_death::{self, FirstDeath};
 use crate::local_channel::{Gone, LocalChannel, Outcome};
+use crate::local_publish::{PublishError, check_alarms};
+use crate::operations::Access;
 use crate::ports::Broker;
 use crate::routing::copies;
 
@@ -24,14 +26,11 @@ const BYTES: usize = 8 << 20;
 /// they would come again otherwise.
 const MOST_LEFT: usize = 100_000;
 
-const DEATHS: &str = "x-death";
-const FIRST_QUEUE: &str = "x-first-death-queue";
-
 /// What to move.
 #[derive(Clone, Debug)]
 pub struct Redrive {
-    /// The virtual host of all queues.
-    pub vhost: String,
+    /// The user who asks, and the virtual host of all queues.
+    pub access: Access,
     /// The parking queue.
     pub from: QueueId,
     /// The queue that gets all messages; `None`: each goes back to where it died first.
@@ -53,44 +52,33 @@ pub struct Redriven {
     pub more: u64,
 }
 
-/// Where a message died first, according to its headers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Home {
-    queue: String,
-    exchange: Option<Bytes>,
-    routing_key: Option<Bytes>,
-}
-
-fn text(value: Option<Value>) -> Option<Bytes> {
-    if let Some(Value::LongStr(text)) = value { Some(text) } else { None }
-}
-
-/// Reads where a message died first. The latest death comes first in its headers.
-fn home(headers: &FieldTable) -> Option<Home> {
-    let deaths = if let Some(Value::Array(deaths)) = headers.get(DEATHS) { deaths } else { Default::default() };
-    let deaths: Vec<FieldTable> =
-        deaths.iter().filter_map(|death| if let Value::Table(death) = death { Some(death) } else { None }).collect();
-    let first = text(headers.get(FIRST_QUEUE)).or_else(|| text(deaths.last()?.get("queue")))?;
-    let death = deaths.iter().rev().find(|death| text(death.get("queue")).as_ref() == Some(&first));
-    let keys = death.and_then(|death| death.get("routing-keys"));
-    let key = if let Some(Value::Array(keys)) = keys { text(keys.iter().next()) } else { None };
-    Some(Home {
-        queue: String::from_utf8(first.to_vec()).ok()?,
-        exchange: death.and_then(|death| text(death.get("exchange"))),
-        routing_key: key,
-    })
+impl Redrive {
+    /// Checks that the user may move the messages and that no alarm blocks publishers. A redrive
+    /// repeats the check before each batch.
+    ///
+    /// # Errors
+    /// See [`PublishError`].
+    pub fn check(&self, broker: &dyn Broker) -> Result<(), PublishError> {
+        let catalog = broker.catalog();
+        if let Some(from) = catalog.queue(self.from) {
+            self.access.check(&catalog, Verb::Read, &self.access.queue(&from.name))?;
+        }
+        self.access.check_any_queue(&catalog)?;
+        Ok(check_alarms(broker)?)
+    }
 }
 
 /// Whether this header is about deaths or returns, so that it must not count in the new queue.
 fn is_past(header: &[u8]) -> bool {
-    [DEATHS, "x-delivery-count"].iter().any(|known| header == known.as_bytes())
+    first_death::is_claimed_by(header)
+        || header == b"x-delivery-count"
         || header.starts_with(b"x-first-death-")
         || header.starts_with(b"x-last-death-")
 }
 
 /// The message as it was before its first death, as far as its headers tell. Its expiration stays
 /// away: who brings a message back does not want to lose it again.
-fn revived(message: &Message, home: Option<Home>) -> Message {
+fn revived(message: &Message, home: Option<FirstDeath>) -> Message {
     let parsed = Properties::parse(&message.properties).ok();
     let headers = parsed.as_ref().and_then(Properties::headers);
     let properties = match (parsed, headers) {
@@ -101,7 +89,7 @@ fn revived(message: &Message, home: Option<Home>) -> Message {
         }
         _ => message.properties.clone(),
     };
-    let Home { exchange, routing_key, .. } = home.unwrap_or_default();
+    let FirstDeath { exchange, routing_key, .. } = home.unwrap_or_default();
     Message {
         exchange: exchange.unwrap_or_else(|| message.exchange.clone()),
         routing_key: routing_key.unwrap_or_else(|| message.routing_key.clone()),
@@ -116,13 +104,13 @@ fn revived(message: &Message, home: Option<Home>) -> Message {
 /// Why it stays.
 fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueId, Message), String> {
     let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
-    let home = headers.as_ref().and_then(home);
+    let home = headers.as_ref().and_then(first_death::read);
     let name = match (&redrive.to, &home) {
         (Some(to), _) => to,
         (None, Some(home)) => &home.queue,
-        (None, None) => return Err("no header says in which queue it died".to_owned()),
+        (None, None) => return Err("the queue in which it died is not known".to_owned()),
     };
-    let Ok((queue, _)) = catalog.queue_named(&redrive.vhost, name) else {
+    let Ok((queue, _)) = catalog.queue_named(&redrive.access.vhost, name) else {
         return Err(format!("queue '{name}' does not exist"));
     };
     if queue == redrive.from {
@@ -145,6 +133,10 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
     // The first message shows how large they are.
     let mut next = 1;
     while done.more > 0 && staying.len() < MOST_LEFT && began.elapsed() < redrive.patience {
+        if let Err(error) = redrive.check(&*broker) {
+            done.left.insert(error.to_string(), std::mem::take(&mut done.more));
+            break;
+        }
         let wanted = next.min(usize::try_from(done.more).unwrap_or(usize::MAX));
         let got = channel.get_some(redrive.from, wanted).await?;
         if got.is_empty() {
@@ -198,6 +190,9 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use bytes::Bytes;
+    use warren_amqp::Value;
+
     use super::*;
 
     fn table(fields: &[(&'static str, Value)]) -> FieldTable {
@@ -230,7 +225,7 @@ mod tests {
             ("x-last-death-queue", "retry".into()),
             ("x-delivery-count", 5.into()),
         ]);
-        let found = home(&headers);
+        let found = first_death::read(&headers);
         assert_eq!(found.as_ref().unwrap().queue, "orders");
         let back = revived(&message(headers), found);
         assert_eq!(
@@ -244,7 +239,7 @@ mod tests {
     #[test]
     fn what_never_died_has_no_home_and_stays_as_it_is() {
         let headers = table(&[("mine", 1.into())]);
-        assert_eq!(home(&headers), None);
+        assert_eq!(first_death::read(&headers), None);
         let message = message(headers);
         assert_eq!(revived(&message, None), message);
     }
@@ -254,7 +249,7 @@ mod tests {
         let deaths = [death("retry", "x", "second"), death("orders", "", "orders")];
         let headers = table(&[("x-death", Value::Array(deaths.into_iter().collect()))]);
         let expected =
-            Home { queue: "orders".into(), exchange: Some(Bytes::new()), routing_key: Some("orders".into()) };
-        assert_eq!(home(&headers), Some(expected));
+            FirstDeath { queue: "orders".into(), exchange: Some(Bytes::new()), routing_key: Some("orders".into()) };
+        assert_eq!(first_death::read(&headers), Some(expected));
     }
 }

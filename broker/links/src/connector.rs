@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::UnixStream;
+use warren_broker::authorization::Principal;
 use warren_broker::identity::LINK_PRODUCT;
 use warren_connection::{Client, ClientError, Manner, Transport, Uri};
 
@@ -18,29 +19,35 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The broker in this process, as its own links reach it.
 pub trait OwnBroker: Send + Sync + 'static {
-    /// Serves a link's connection in a task of its own until one side closes it. With `origins`,
-    /// the link states where at another site each message comes from.
-    fn serve_link(&self, stream: UnixStream, origins: bool);
+    /// Serves a link's connection in a task of its own until one side closes it. The link has the
+    /// rights of `owner`. With `origins`, it states where at another site each message comes from.
+    fn serve_link(&self, stream: UnixStream, owner: Principal, origins: bool);
 }
 
 /// Connects links to brokers.
 #[derive(Clone)]
 pub struct Connector {
     local: Option<Arc<dyn OwnBroker>>,
+    owner: Principal,
     origins: bool,
 }
 
 impl Connector {
-    /// For links that run within this broker.
+    /// For links that run within this broker, with the operator's rights.
     #[must_use]
     pub fn of(broker: Arc<dyn OwnBroker>) -> Self {
-        Self { local: Some(broker), origins: false }
+        Self { local: Some(broker), owner: Principal::Operator, origins: false }
     }
 
     /// For links that run outside of a broker.
     #[must_use]
     pub const fn remote() -> Self {
-        Self { local: None, origins: false }
+        Self { local: None, owner: Principal::Operator, origins: false }
+    }
+
+    /// For a link that has the rights of `owner` in this broker.
+    pub(super) fn acting_as(&self, owner: &Principal) -> Self {
+        Self { owner: owner.clone(), ..self.clone() }
     }
 
     /// For links that publish here what another site has, and state each message's origin there.
@@ -62,7 +69,7 @@ impl Connector {
         };
         let failed = |error: io::Error| ClientError::Io { uri: uri.clone().into(), error };
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        broker.serve_link(theirs, self.origins);
+        broker.serve_link(theirs, self.owner.clone(), self.origins);
         // Both ends are in this process, so heartbeats are pointless.
         let manner = Manner { heartbeat: 0, ..manner };
         Client::over(Transport::Local(ours), uri, &manner).await

@@ -17,10 +17,10 @@ pub enum LinkError {
     #[error("source: the consumer was cancelled: the queue is gone, or its node is")]
     Cancelled,
     /// The target queue no longer exists.
-    #[error("target: queue '{0}' is not there any more")]
+    #[error("target: queue '{0}' no longer exists")]
     Unroutable(String),
     /// The message is larger than a link accepts.
-    #[error("source: a message of {0} octets is too large")]
+    #[error("source: a message of {0} bytes is too large")]
     TooLarge(u64),
     /// Another cluster answers where the site was expected.
     #[error("source: the cluster there calls itself '{said}', not '{expected}'")]
@@ -47,6 +47,9 @@ pub enum LinkError {
     /// The stream has messages but delivers none, so its end is unknown.
     #[error("source: the stream does not say where it ends")]
     NoEnd,
+    /// The link's owner lacks a permission that the link needs.
+    #[error("the link's owner is not permitted: {0}")]
+    NotPermitted(String),
     /// The plan has no URI for this end.
     #[error("{0}: no URI")]
     NoUri(&'static str),

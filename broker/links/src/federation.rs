@@ -9,8 +9,11 @@ use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, ShortStr, Value};
 use warren_broker::arguments::to_wire;
+use warren_broker::authorization::Principal;
+use warren_broker::owned::Owned;
 use warren_membership::catalog::{self, Arguments, Pattern, State};
 
+use super::authority::Authority;
 use super::json::{self, OneOrMany};
 use super::mark::{Hops, Marks, RECEIVED_FROM};
 use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
@@ -68,6 +71,9 @@ pub(super) struct Upstream {
     _bind_nowait: Option<Json>,
     #[serde(default, rename = "channel-use-mode")]
     _channel_use_mode: Option<Json>,
+    /// The owner of the upstream, and that of the set if it overrides settings.
+    #[serde(skip)]
+    owners: Vec<Principal>,
 }
 
 /// What happens to a link's queue at the upstream when the link is removed.
@@ -140,35 +146,38 @@ pub(super) fn upstreams(
         let key =
             catalog::ParameterKey { component: component.to_owned(), vhost: vhost.to_owned(), name: name.to_owned() };
         let text = catalog.parameters().get(&key).ok_or_else(|| format!("there is no {component} '{name}'"))?;
-        serde_json::from_str::<Json>(text).map_err(|error| error.to_string())
+        Ok::<_, String>(Owned::parse(text))
     };
     let all = |are_meant: &dyn Fn(&str) -> bool| {
         let of_vhost = catalog.parameters().of(UPSTREAM).filter(|(key, _)| key.vhost == vhost && are_meant(&key.name));
         of_vhost.map(|(key, _)| (key.name.clone(), Map::new())).collect()
     };
+    let mut set_owner = None;
     let entries: Vec<(String, Map<String, Json>)> = match wanted {
         Upstreams::One(name) => vec![((*name).to_owned(), Map::new())],
         Upstreams::Set(ALL) => all(&|_| true),
         Upstreams::Matching(pattern) => all(&|name| pattern.is_match(name)),
         Upstreams::Set(name) => match parameter(UPSTREAM_SET, name) {
-            Ok(Json::Array(entries)) => entries
-                .into_iter()
-                .filter_map(|entry| {
+            Ok(Owned { owner, value: Json::Array(entries) }) => {
+                set_owner = owner;
+                let named = |entry| {
                     let Json::Object(mut entry) = entry else { return None };
                     let name = entry.remove("upstream")?.as_str()?.to_owned();
                     Some((name, entry))
-                })
-                .collect(),
+                };
+                entries.into_iter().filter_map(named).collect()
+            }
             Ok(_) => vec![((*name).to_owned(), Map::new())],
             Err(error) => return vec![((*name).to_owned(), Err(error))],
         },
     };
     let read = |name: &str, overrides: Map<String, Json>| {
-        let mut value = parameter(UPSTREAM, name)?;
+        let Owned { owner, mut value } = parameter(UPSTREAM, name)?;
+        let owners = owner.into_iter().chain(set_owner.clone().filter(|_| !overrides.is_empty())).collect();
         if let Json::Object(object) = &mut value {
             object.extend(overrides);
         }
-        Upstream::read(&value, vhost)
+        Upstream::read(&value, vhost).map(|upstream| Upstream { owners, ..upstream })
     };
     entries.into_iter().map(|(name, overrides)| (name.clone(), read(&name, overrides))).collect()
 }
@@ -268,6 +277,7 @@ fn plan(
         lifetime: None,
         marks,
         reconnect: Some(delay(upstream.reconnect_delay)?),
+        authority: Authority { owners: upstream.owners.clone(), ..Authority::default() },
     })
 }
 

@@ -170,6 +170,7 @@ pub async fn keep(
 }
 
 fn start(plan: Arc<LinkPlan>, membership: Membership, connector: Connector, shards: Shards) -> Running {
+    let connector = connector.acting_as(plan.authority.principal());
     let (state, stop) = (Arc::new(LinkState::default()), CancellationToken::new());
     let task = {
         let (plan, state, stop) = (Arc::clone(&plan), Arc::clone(&state), stop.clone());
@@ -214,6 +215,7 @@ impl Demand for Consumers<'_> {
 /// messages for nobody. The plan can ask to keep it.
 async fn retire(plan: Arc<LinkPlan>, connector: Connector) {
     let From::Federated { queue, stays: false, .. } = &plan.source.from else { return };
+    let connector = connector.acting_as(plan.authority.principal());
     for uri in &plan.source.uris {
         let removed = async {
             let Some(site) = &plan.source.site else {

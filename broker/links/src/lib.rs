@@ -13,8 +13,10 @@
 //!   times reconnects; `state.rs` reports the link's state
 //! - `stream.rs` finds the end of a stream, for links that copy a stream up to its end
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
-//! - `parameters.rs` checks runtime parameters before they are set
+//! - `parameters.rs` checks runtime parameters before they are set; `authority.rs` limits a link to
+//!   the rights of its owner
 
+mod authority;
 mod backoff;
 mod connector;
 mod ends;
@@ -37,13 +39,14 @@ mod stream;
 mod target;
 mod wanted;
 
+pub use authority::Authority;
 pub use connector::{Connector, OwnBroker};
 pub use error::LinkError;
 pub use federation::UPSTREAM;
 pub use json::table as json_table;
 pub use keeper::{Links, keep};
 pub use link::{Ended, run as run_link};
-pub use parameters::check;
+pub use parameters::{COMPONENTS, authorize, check, unowned_across_vhosts};
 pub use plan::{From, Kind, LinkKey, LinkPlan, Origin, To};
 pub use shovel::COMPONENT as SHOVEL;
 pub use state::{Condition, LinkState, Snapshot};

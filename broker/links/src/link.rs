@@ -170,6 +170,9 @@ impl Link<'_> {
     }
 
     async fn attempt(&self, tries: &Tries, in_order: bool) -> Result<Ended, LinkError> {
+        if let Some(refusal) = &self.plan.authority.refusal {
+            return Err(LinkError::NotPermitted(refusal.clone()));
+        }
         let opened = async {
             let last = match self.plan.extent {
                 Extent::ToEnd => Some(last_offset(self.plan, self.connector, tries.source).await?),
@@ -192,7 +195,7 @@ impl Link<'_> {
             Extent::QueueLength => Some(source.length),
             Extent::Messages(messages) => Some(messages.saturating_sub(self.state.total())),
         };
-        let marks = self.plan.marks.of_source(source.client.server_properties());
+        let marks = self.plan.confined_marks().of_source(source.client.server_properties());
         let flow = Flow::new();
         let mut run = Run {
             link: self,

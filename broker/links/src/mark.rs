@@ -6,7 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
 use warren_broker::identity::is_warren;
-use warren_shard::origin;
+use warren_broker::routing::copies;
+use warren_shard::{notify, origin};
 
 /// Header that lists where a federated message has been, latest first.
 pub(super) const RECEIVED_FROM: &str = "x-received-from";
@@ -24,6 +25,11 @@ pub struct Marks {
     pub properties: Overrides,
     /// Whether to remove the publisher's user id.
     pub drop_user: bool,
+    /// Whether to remove `CC` and `BCC`, because the link replaces the routing key. Dead-lettering
+    /// has the same rule.
+    pub drop_copies: bool,
+    /// Whether to remove `x-notify`, because the publisher has no rights at the target.
+    pub drop_notify: bool,
     /// Whether to remove the header that states a message's origin, because the source is not
     /// Warren: a client there may have written it.
     pub distrust: bool,
@@ -84,9 +90,23 @@ impl Marks {
         marks
     }
 
+    fn drops(&self, header: &[u8]) -> bool {
+        self.distrust && header == origin::HEADER.as_bytes()
+            || self.drop_copies && copies::is_one(header)
+            || self.drop_notify && notify::is_one(header)
+    }
+
+    /// Whether the encoded properties may have a header to drop. Searching the bytes is much cheaper than
+    /// decoding them, and nearly all messages have none.
+    fn may_drop_headers(&self, properties: &[u8]) -> bool {
+        let has = |name: &str| properties.windows(name.len()).any(|window| window == name.as_bytes());
+        self.drop_copies && has("CC") || self.drop_notify && has(notify::HEADER) || self.distrust && has(origin::HEADER)
+    }
+
     /// The properties to publish the message with; `None` if it is to be dropped.
     pub(super) fn apply(&self, properties: &Bytes, redelivered: bool) -> Option<Bytes> {
-        if self.passed.is_none() && !self.timestamp && !self.drop_user && self.properties.is_empty() {
+        let changes_all = self.passed.is_some() || self.timestamp || self.drop_user || !self.properties.is_empty();
+        if !changes_all && !self.may_drop_headers(properties) {
             return Some(properties.clone());
         }
         // Properties that do not parse are passed on unchanged, for the target to judge.
@@ -95,10 +115,10 @@ impl Marks {
             return None;
         }
         let mut builder = parsed.to_builder();
-        if self.distrust
-            && let Some(headers) = builder.headers.as_ref().filter(|headers| headers.get(origin::HEADER).is_some())
+        if let Some(headers) =
+            builder.headers.as_ref().filter(|headers| headers.iter().any(|(name, _)| self.drops(&name)))
         {
-            builder.headers = Some(headers.iter().filter(|(key, _)| key != origin::HEADER.as_bytes()).collect());
+            builder.headers = Some(headers.iter().filter(|(name, _)| !self.drops(name)).collect());
         }
         if self.drop_user {
             builder.user_id = None;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
 
+use super::authority::Authority;
 use super::mark::Marks;
 use super::sites::FarEnd;
 
@@ -149,6 +150,8 @@ pub struct LinkPlan {
     /// The first wait before it reconnects; the wait grows with each failure. `None`: it does not
     /// reconnect.
     pub reconnect: Option<Duration>,
+    /// Whose rights it has in this cluster.
+    pub authority: Authority,
 }
 
 /// The consumer argument that says where to start reading a stream, and the header that holds a
@@ -188,6 +191,22 @@ impl LinkPlan {
             lifetime: None,
             marks: Marks::default(),
             reconnect: Some(reconnect),
+            authority: Authority::default(),
+        }
+    }
+
+    /// The changes that the link makes to messages, including those that keep publishers at the source
+    /// from addressing other queues at the target.
+    pub(super) fn confined_marks(&self) -> Marks {
+        // Sites and migrations carry a virtual host over as a whole, with its users and permissions.
+        let is_site = self.source.site.is_some();
+        let mut uris = self.source.uris.iter().chain(&self.target.uris);
+        let stays_in_vhost = uris.all(|uri| uri.is_local() && uri.vhost == self.key.vhost);
+        Marks {
+            drop_user: self.marks.drop_user || self.authority.drops_user_id,
+            drop_copies: !is_site && !matches!(self.target.to, To::Exchange { key: None, .. }),
+            drop_notify: !(is_site || self.extent.is_errand() || stays_in_vhost),
+            ..self.marks.clone()
         }
     }
 

@@ -8,6 +8,7 @@ use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 
+use super::authority::Authority;
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
 use super::mark::{Marks, Overrides};
 use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
@@ -167,7 +168,18 @@ pub(super) fn plan(
         ..Marks::default()
     };
     let key = LinkKey { kind: Kind::Shovel, vhost: vhost.to_owned(), name: name.to_owned(), upstream: String::new() };
-    Ok(LinkPlan { key, origin, source, target, ack, extent, lifetime, marks, reconnect })
+    Ok(LinkPlan {
+        key,
+        origin,
+        source,
+        target,
+        ack,
+        extent,
+        lifetime,
+        marks,
+        reconnect,
+        authority: Authority::default(),
+    })
 }
 
 /// Whether published messages come back to the source, as far as the plan alone tells.

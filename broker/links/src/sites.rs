@@ -17,6 +17,7 @@ use warren_membership::catalog::State;
 use warren_policy::{Credentials, Site, Sites};
 use warren_shard::origin;
 
+use super::authority::Authority;
 use super::connector::Connector;
 use super::error::LinkError;
 use super::federation::{self, Here};
@@ -101,6 +102,7 @@ pub(super) fn exchange_link(
         lifetime: None,
         marks,
         reconnect: Some(std::time::Duration::from_secs(sites.reconnect_delay.into())),
+        authority: Authority::default(),
     })
 }
 
@@ -133,6 +135,7 @@ pub(super) fn queue_link(here: Here<'_>, queue: &str, sites: &Sites, site: &Site
         lifetime: None,
         marks: Marks::default(),
         reconnect: Some(std::time::Duration::from_secs(sites.reconnect_delay.into())),
+        authority: Authority::default(),
     })
 }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use tracing::warn;
 use warren_amqp::uri::Uri;
+use warren_broker::owned::Owned;
 use warren_membership::catalog::{Pattern, State};
 use warren_policy::Link;
 
+use super::authority::Authority;
 use super::federation::{self, Here, Upstreams};
 use super::plan::{LinkPlan, Origin};
-use super::{shovel, sites};
+use super::{parameters, shovel, sites};
 
 /// The plans of all links, compiled again when the catalog changes.
 pub(super) struct Wanted {
@@ -46,6 +48,8 @@ impl Wanted {
             }
             (self.plans, self.told) = (found.plans, found.errors);
         }
+        // Permissions have no revision, so they are checked at every look.
+        self.plans.iter_mut().for_each(|plan| Authority::review(plan, catalog));
         &self.plans
     }
 }
@@ -69,10 +73,11 @@ impl Found {
 }
 
 fn shovels(cluster: &str, catalog: &State, found: &mut Found) {
-    for (key, value) in catalog.parameters().of(shovel::COMPONENT) {
+    for (key, stored) in catalog.parameters().of(shovel::COMPONENT) {
         // Parameters are checked when they are set, but perhaps another version did that.
-        let read = serde_json::from_str(value).map_err(|error| error.to_string());
-        let plan = read.and_then(|read| shovel::plan(cluster, &key.vhost, &key.name, Origin::Parameter, read));
+        let Owned { owner, value } = Owned::parse(stored);
+        let authority = Authority { owners: owner.into_iter().collect(), ..Authority::default() };
+        let plan = parameters::shovel_plan(cluster, key, &value).map(|plan| LinkPlan { authority, ..plan });
         found.add(&key.vhost, &format!("shovel '{}'", key.name), plan);
     }
 }

@@ -9,15 +9,16 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::hashes;
-use warren_broker::local_channel::LocalChannel;
-use warren_membership::catalog::Verb;
-use warren_replication::message::{Message, SettleReason};
+use warren_broker::local_channel::{LocalChannel, Outcome};
+use warren_broker::local_publish::Publish;
+use warren_replication::message::SettleReason;
 
-use super::access::{Administrator, Monitor, User, log_in, log_in_to_page, refusal};
+use super::access::{User, log_in_to_page};
+use super::authentication::log_in;
 use super::fields::{Body, Field, Kind, Query, must};
 use super::listing::Listing;
 use super::queues::change;
-use super::{Api, ApiError, in_time, overview, sessions};
+use super::{Api, ApiError, in_time, messages, overview, sessions};
 
 /// Fields of the management page's login form.
 pub(super) const LOGIN: &[Field] = &[must("username", Kind::Text, "who"), must("password", Kind::Text, "its password")];
@@ -48,7 +49,7 @@ const FEATURES: [(&str, &str); 22] = [
     ("virtual_host_metadata", "Virtual host metadata (description, tags, etc)"),
 ];
 
-pub(super) async fn features(_: User, list: Listing) -> Result<Response, ApiError> {
+pub(super) async fn features(list: Listing) -> Result<Response, ApiError> {
     let row = |(name, says): (&str, &str)| {
         json!({
             "name": name, "state": "enabled", "desc": says, "doc_url": "", "provided_by": "rabbit", "stability": "stable",
@@ -57,7 +58,7 @@ pub(super) async fn features(_: User, list: Listing) -> Result<Response, ApiErro
     list.answer(FEATURES.into_iter().map(row).collect())
 }
 
-pub(super) async fn enable_feature(_: Administrator, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub(super) async fn enable_feature(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     match name == "all" || FEATURES.iter().any(|(known, _)| *known == name) {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::bad_request("unsupported")),
@@ -66,7 +67,7 @@ pub(super) async fn enable_feature(_: Administrator, Path(name): Path<String>) -
 
 /// An empty list: Warren deprecates no feature of RabbitMQ, and the management page has no
 /// extensions.
-pub(super) async fn nothing(_: User) -> Json<Vec<Value>> {
+pub(super) async fn nothing() -> Json<Vec<Value>> {
     Json(Vec::new())
 }
 
@@ -87,28 +88,23 @@ pub(super) async fn login(Shared(api): Shared<Api>, parts: Parts, form: Bytes) -
     Ok(Json("ok").into_response())
 }
 
-pub(super) async fn version(_: User, Shared(api): Shared<Api>) -> Json<String> {
+pub(super) async fn version(Shared(api): Shared<Api>) -> Json<String> {
     Json(overview::version(&api))
 }
 
-pub(super) async fn hash_password(_: Administrator, Path(password): Path<String>) -> Result<Json<Value>, ApiError> {
+pub(super) async fn hash_password(Path(password): Path<String>) -> Result<Json<Value>, ApiError> {
     let own =
         warren_broker::passwords::hash(password).await.map_err(|error| ApiError::bad_request(error.to_string()))?;
     Ok(Json(json!({"ok": hashes::show(&own).0})))
 }
 
 /// Always empty, because logins are not counted. Refused ones are in the log.
-pub(super) async fn attempts(
-    _: Monitor,
-    Shared(api): Shared<Api>,
-    Path(node): Path<String>,
-) -> Result<Json<Vec<Value>>, ApiError> {
+pub(super) async fn attempts(Shared(api): Shared<Api>, Path(node): Path<String>) -> Result<Json<Vec<Value>>, ApiError> {
     known(&api, &node)?;
     Ok(Json(Vec::new()))
 }
 
 pub(super) async fn forget_attempts(
-    _: Monitor,
     Shared(api): Shared<Api>,
     Path(node): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -124,7 +120,7 @@ fn known(api: &Api, node: &str) -> Result<(), ApiError> {
 }
 
 /// Resets all rates.
-pub(super) async fn reset(_: Administrator, Shared(api): Shared<Api>) -> StatusCode {
+pub(super) async fn reset(Shared(api): Shared<Api>) -> StatusCode {
     api.rates.clear();
     StatusCode::NO_CONTENT
 }
@@ -138,24 +134,17 @@ pub(super) async fn aliveness(
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
 ) -> Result<Response, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
-    let queue = {
-        let (catalog, access) = (api.cluster.catalog(), user.access(&vhost));
-        let queue = access.queue(ALIVE);
-        let may = access.check(&catalog, Verb::Write, &queue).and_then(|()| access.check(&catalog, Verb::Read, &queue));
-        may.map_err(|error| refusal(&format!("ACCESS_REFUSED - {error}")))?;
-        catalog.queue_named(&vhost, ALIVE)?.0
-    };
+    let queue = messages::queue(&api, &user, &vhost, ALIVE)?;
     let mut channel = LocalChannel::open(api.cluster.clone());
-    let message = Message {
-        routing_key: ShortStr::from_static(ALIVE).into_bytes(),
+    let message = Publish {
+        routing_key: ShortStr::from_static(ALIVE),
         properties: warren_amqp::PropertiesBuilder::default().encode(),
         body: Bytes::from_static(b"test_message"),
-        ..Message::default()
+        ..Publish::default()
     };
     let alive = async {
-        let kept = in_time(channel.publish(&[queue], message)).await?;
+        let kept = messages::send(&api, &user, &vhost, message).await?.outcome == Outcome::Kept;
         let got = in_time(channel.get(queue)).await?;
         if let Ok(Some(got)) = &got {
             // The check succeeds even if the queue was deleted meanwhile.

@@ -1,123 +1,165 @@
-//! Authentication and authorization: HTTP basic authentication, an access token, or a session of the
-//! management page. The user's tags grant access as in RabbitMQ's management plugin. Refusals have
-//! RabbitMQ's texts.
+//! Authorization of HTTP requests. Each route declares a [`Rule`] in the route table, and [`guard`]
+//! enforces it before the handler runs. Only the guard can create a [`User`], so a handler cannot act
+//! for a request that was not checked. Decisions about virtual hosts come from the broker's
+//! authorization point. Refusals have RabbitMQ's texts.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::ops::Deref;
-use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::extract::{FromRequestParts, RawPathParams, Request};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use warren_broker::auth::{Credentials, Grants, Identity, LoginError, Proof, identify, is_allowed_from};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use warren_broker::auth::Identity;
+use warren_broker::authorization::{Action, Principal, Tag, permits};
 use warren_broker::operations::Access;
-use warren_broker::passwords::PasswordError;
-use warren_broker::refused;
 use warren_membership::catalog::{Owner, State};
 
-use super::audit::By;
-use super::dialect::SeesAll;
-use super::listener::Caller;
-use super::{Api, ApiError, local, sessions};
+use super::audit::{self, Entry};
+use super::authentication::{authenticate, log_in, log_refusal};
+use super::dialect::FirstDialect;
+use super::{Api, ApiError, local, standby};
 
-const ADMINISTRATOR: &str = "administrator";
-const MONITORING: &str = "monitoring";
-const POLICYMAKER: &str = "policymaker";
-const MANAGEMENT: &str = "management";
+/// Who may use a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Rule {
+    /// The required tag; `None` if the route needs no login.
+    pub(super) tag: Option<Tag>,
+    pub(super) scope: Scope,
+}
 
-/// An authenticated user with at least one of the tags that give access to the API.
+/// What a route concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The whole cluster: the tag alone decides.
+    Cluster,
+    /// Objects of virtual hosts. The user needs the action in the virtual host that the path names.
+    /// If it names none, the handler lists what [`User::sees`].
+    Vhosts(Action<'static>),
+    /// Creates an object in the virtual host that the path names. RabbitMQ has another error for
+    /// these routes if the virtual host does not exist.
+    NewInVhost,
+    /// Like `Cluster`, but open to everybody while `http.public-metrics` is set.
+    Metrics,
+    /// One node's part of an answer, which only other nodes may request.
+    Peers,
+}
+
+/// No login.
+pub(super) const PUBLIC: Rule = Rule { tag: None, scope: Scope::Cluster };
+/// Any management user. The response contains nothing of any virtual host.
+pub(super) const ANY_USER: Rule = Rule::of(Tag::Management, Scope::Cluster);
+/// Statistics and topology of the user's virtual hosts, or of all with the tag `monitoring`.
+pub(super) const OBSERVE: Rule = Rule::of(Tag::Management, Scope::Vhosts(Action::Observe));
+/// Messages, lists of policies, and changes in the user's virtual hosts.
+pub(super) const MANAGE: Rule = Rule::of(Tag::Management, Scope::Vhosts(Action::Manage));
+/// Declarations in the user's virtual hosts.
+pub(super) const DECLARE: Rule = Rule::of(Tag::Management, Scope::NewInVhost);
+/// Reading and deleting policies and parameters in the user's virtual hosts.
+pub(super) const POLICYMAKER: Rule = Rule::of(Tag::Policymaker, Scope::Vhosts(Action::Manage));
+/// Setting them.
+pub(super) const SET_POLICY: Rule = Rule::of(Tag::Policymaker, Scope::NewInVhost);
+/// Reading global parameters.
+pub(super) const GLOBAL_PARAMETERS: Rule = Rule::of(Tag::Policymaker, Scope::Cluster);
+/// Statistics of the cluster and its nodes.
+pub(super) const MONITORING: Rule = Rule::of(Tag::Monitoring, Scope::Cluster);
+/// Metrics, which name the objects of all virtual hosts.
+pub(super) const METRICS: Rule = Rule::of(Tag::Monitoring, Scope::Metrics);
+/// Administration of the cluster.
+pub(super) const ADMINISTRATOR: Rule = Rule::of(Tag::Administrator, Scope::Cluster);
+/// Reading and deleting operator policies.
+pub(super) const OPERATOR_POLICY: Rule = Rule::of(Tag::Administrator, Scope::Vhosts(Action::Manage));
+/// Setting them.
+pub(super) const SET_OPERATOR_POLICY: Rule = Rule::of(Tag::Administrator, Scope::NewInVhost);
+/// Requests that another node forwards for a management user, a monitoring user, or an administrator.
+pub(super) const PEER: Rule = Rule::of(Tag::Management, Scope::Peers);
+pub(super) const PEER_MONITORING: Rule = Rule::of(Tag::Monitoring, Scope::Peers);
+pub(super) const PEER_ADMINISTRATOR: Rule = Rule::of(Tag::Administrator, Scope::Peers);
+
+impl Rule {
+    const fn of(tag: Tag, scope: Scope) -> Self {
+        Self { tag: Some(tag), scope }
+    }
+
+    /// The action that the user needs in a virtual host.
+    const fn action(self) -> Action<'static> {
+        match self.scope {
+            Scope::Vhosts(action) => action,
+            Scope::NewInVhost => Action::Manage,
+            Scope::Cluster | Scope::Metrics | Scope::Peers => Action::Observe,
+        }
+    }
+}
+
+/// The name of the path parameter that holds the virtual host, if the route has one.
+pub(super) fn vhost_parameter(route: &str) -> Option<&'static str> {
+    if route.contains("{vhost}") {
+        return Some("vhost");
+    }
+    ["/api/vhosts/{name}", "/api/vhost-limits/{name}"].iter().any(|start| route.starts_with(start)).then_some("name")
+}
+
+/// A user whose request has passed its route's [`Rule`].
 #[derive(Clone, Debug)]
 pub(super) struct User {
-    /// Its name.
+    /// The user's name.
     pub(super) name: String,
-    /// Its tags.
+    /// The user's tags when the request arrived.
     pub(super) tags: BTreeSet<String>,
-    /// What it may do, if an access token says it.
-    grants: Option<Arc<Grants>>,
     /// The request's `Authorization` header, which requests to other nodes repeat.
     pub(super) authorization: String,
-}
-
-/// A user who may see everything: `monitoring` or `administrator`.
-pub(super) struct Monitor(pub(super) User);
-
-/// A user who may set policies and parameters: `policymaker` or `administrator`.
-pub(super) struct Policymaker(pub(super) User);
-
-/// A user who may change everything: `administrator`.
-pub(super) struct Administrator(pub(super) User);
-
-impl Deref for Monitor {
-    type Target = User;
-
-    fn deref(&self) -> &User {
-        &self.0
-    }
-}
-
-impl Deref for Policymaker {
-    type Target = User;
-
-    fn deref(&self) -> &User {
-        &self.0
-    }
-}
-
-impl Deref for Administrator {
-    type Target = User;
-
-    fn deref(&self) -> &User {
-        &self.0
-    }
+    principal: Principal,
+    /// The route's action in a virtual host.
+    action: Action<'static>,
 }
 
 impl User {
-    fn has(&self, tag: &str) -> bool {
-        self.tags.contains(tag)
-    }
-
     pub(super) fn is_administrator(&self) -> bool {
-        self.has(ADMINISTRATOR)
+        Tag::Administrator.is_among(&self.tags)
     }
 
-    /// Whether the user sees what belongs to other users.
+    /// Whether the user sees the statistics of all virtual hosts, and other users' connections.
     pub(super) fn is_monitor(&self) -> bool {
-        self.is_administrator() || self.has(MONITORING)
+        Tag::Monitoring.is_among(&self.tags)
     }
 
-    fn is_policymaker(&self) -> bool {
-        self.is_administrator() || self.has(POLICYMAKER)
-    }
-
-    /// Whether lists show this user what is in the vhost.
+    /// Whether this route may show the user what is in the virtual host.
     pub(super) fn sees(&self, catalog: &State, vhost: &str) -> bool {
-        self.is_monitor() || self.access(vhost).may_enter(catalog)
+        permits(catalog, &self.principal, vhost, self.action)
     }
 
-    /// Checks that the user may access the vhost.
+    /// Checks the route's action in a virtual host. The guard does so for the one in the path.
     ///
     /// # Errors
-    /// The vhost does not exist, or the user may not access it.
-    pub(super) fn enter(&self, catalog: &State, vhost: &str) -> Result<(), ApiError> {
-        catalog.vhost(vhost).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
+    /// The user lacks the permission.
+    pub(super) fn check(&self, catalog: &State, vhost: &str) -> Result<(), ApiError> {
         match self.sees(catalog, vhost) {
             true => Ok(()),
             false => Err(refusal("User not authorised to access virtual host")),
         }
     }
 
-    /// Whether the catalog knows the user, and not an access token.
-    pub(super) fn is_internal(&self) -> bool {
-        self.grants.is_none()
+    /// Checks a tag that the route needs only for some requests.
+    ///
+    /// # Errors
+    /// The user lacks the tag.
+    pub(super) fn require(&self, tag: Tag) -> Result<(), ApiError> {
+        require(&self.name, &self.tags, tag)
     }
 
-    /// The user's access to a vhost, as the operations of AMQP clients expect it.
+    /// Whether the catalog defines the user, and not an access token.
+    pub(super) fn is_internal(&self) -> bool {
+        self.principal.grants().is_none()
+    }
+
+    /// The user as the owner of a link.
+    pub(super) const fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// The user's access to a virtual host, for the operations that all protocols share.
     pub(super) fn access(&self, vhost: &str) -> Access {
-        Access::of(Identity { name: self.name.clone(), grants: self.grants.clone() }, vhost)
+        Access::of(Identity { name: self.name.clone(), grants: self.principal.grants().cloned() }, vhost)
     }
 
     /// The owner for operations over HTTP. There is no connection 0, so no exclusive queue belongs
@@ -127,211 +169,114 @@ impl User {
     }
 }
 
+impl FromRequestParts<Api> for User {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, ApiError> {
+        parts.extensions.remove().ok_or_else(|| ApiError::login("authentication is required"))
+    }
+}
+
 /// The error for an authenticated user who may not do something.
 pub(super) fn refusal(reason: &str) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, "not_authorised", reason)
 }
 
-impl FromRequestParts<Api> for User {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
-        let mut user = who_asks(parts, api).await?;
-        note(parts, &user.name);
-        if !may_use_api(&user.tags) {
-            return Err(not_management(parts, &user.name));
+/// Enforces the rule of `route`, runs the handler, and audits the request.
+pub(super) async fn guard(api: Api, route: &str, rule: Rule, request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let entry = audit::begin(route, &mut parts);
+    let admitted = admit(&api, route, rule, &mut parts).await;
+    let respond = async move {
+        match admitted {
+            Ok(()) => next.run(Request::from_parts(parts, body)).await,
+            Err(error) => error.into_response(),
         }
-        if parts.extensions.get::<SeesAll>().is_some() {
-            user.tags.insert(MONITORING.to_owned());
-        }
-        Ok(user)
-    }
-}
-
-fn may_use_api(tags: &BTreeSet<String>) -> bool {
-    [ADMINISTRATOR, MONITORING, POLICYMAKER, MANAGEMENT].iter().any(|tag| tags.contains(*tag))
-}
-
-fn not_management(parts: &Parts, user: &str) -> ApiError {
-    turned_away(parts, user, "Not management user", "management, policymaker, monitoring or administrator")
-}
-
-impl FromRequestParts<Api> for Monitor {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
-        let user = User::from_request_parts(parts, api).await?;
-        if user.is_monitor() {
-            Ok(Self(user))
-        } else {
-            Err(turned_away(parts, &user.name, "Not monitor user", "monitoring or administrator"))
-        }
-    }
-}
-
-impl FromRequestParts<Api> for Policymaker {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
-        let user = User::from_request_parts(parts, api).await?;
-        if !user.is_policymaker() {
-            return Err(turned_away(
-                parts,
-                &user.name,
-                "User not authorised to access object",
-                "policymaker or administrator",
-            ));
-        }
-        Ok(Self(user))
-    }
-}
-
-impl FromRequestParts<Api> for Administrator {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
-        let user = User::from_request_parts(parts, api).await?;
-        if !user.is_administrator() {
-            return Err(turned_away(parts, &user.name, "Not administrator user", ADMINISTRATOR));
-        }
-        Ok(Self(user))
-    }
-}
-
-/// Remembers the user for the audit log.
-fn note(parts: &Parts, user: &str) {
-    if let Some(by) = parts.extensions.get::<By>() {
-        by.is(user);
-    }
-}
-
-/// Logs a refusal and returns it as an error, with RabbitMQ's reason and the tag that is missing.
-fn turned_away(parts: &Parts, user: &str, reason: &str, tag: &str) -> ApiError {
-    tell(parts, user, reason);
-    refusal(reason).detailed(format!("user '{user}' needs the tag {tag}"))
-}
-
-fn caller(parts: &Parts) -> Option<Caller> {
-    parts.extensions.get::<ConnectInfo<Caller>>().map(|info| info.0)
-}
-
-fn tell(parts: &Parts, user: &str, reason: &str) {
-    if let Some(caller) = caller(parts) {
-        refused::log(Some(user), caller.address.ip().to_canonical(), reason);
-    }
-}
-
-/// Authenticates the user of a request: by its login, or by a session of the page.
-async fn who_asks(parts: &Parts, api: &Api) -> Result<User, ApiError> {
-    check_ready(api)?;
-    let authorization = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let session = match authorization {
-        None => sessions::of_page(api, parts),
-        Some(passed_on) if parts.uri.path().starts_with(local::PREFIX) => {
-            sessions::of_node(api, passed_on).map(|session| (session, passed_on.to_owned()))
-        }
-        Some(_) => None,
     };
-    if let Some((session, authorization)) = session {
-        let name = session.user;
-        check_address(parts, api, &name)?;
-        let tags = api.cluster.catalog().user(&name).map(|known| known.tags.clone()).unwrap_or_default();
-        return Ok(User { name, tags, grants: None, authorization });
+    match entry {
+        Some(entry) => entry.complete(api, respond).await,
+        None => respond.await,
     }
-    let authorization = authorization.ok_or_else(|| ApiError::login("user and password wanted"))?;
-    let wrong = || ApiError::bad_request("the Authorization is neither HTTP basic nor a bearer token");
-    let (name, password) = decode(authorization).ok_or_else(wrong)?;
-    let (identity, tags) = log_in(parts, api, &name, password).await?;
-    Ok(User { name: identity.name, tags, grants: identity.grants, authorization: authorization.to_owned() })
 }
 
-/// Checks a user's address and password, and returns the user with its tags. A password may be an
-/// access token, which says who the user is.
-pub(super) async fn log_in(
-    parts: &Parts,
-    api: &Api,
-    name: &str,
-    password: String,
-) -> Result<(Identity, BTreeSet<String>), ApiError> {
-    check_ready(api)?;
-    check_address(parts, api, name)?;
-    let caller = caller(parts).ok_or_else(|| ApiError::login("Login failed"))?;
-    let credentials = Credentials { user: name.to_owned(), proof: Proof::Password(Bytes::from(password)) };
-    let identity = identify(&*api.cluster, credentials, caller.address.ip()).await.map_err(|error| {
-        tell(parts, name, &error.to_string());
-        match error {
-            LoginError::Password(PasswordError::TooMany(wait)) => ApiError::too_many(error.to_string(), wait),
-            LoginError::Password(_) => ApiError::login("Login failed"),
-            LoginError::Token(_) => ApiError::login("Login failed").detailed(error.to_string()),
+async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> Result<(), ApiError> {
+    let is_public = rule.scope == Scope::Metrics && api.cluster.has_public_metrics();
+    let Some(mut tag) = rule.tag.filter(|_| !is_public) else { return Ok(()) };
+    // Release 0.1.0 had no routes for `monitoring` only. Their handlers list what the user may see.
+    if tag == Tag::Monitoring && parts.extensions.get::<FirstDialect>().is_some() {
+        tag = Tag::Management;
+    }
+    let (identity, authorization) = authenticate(parts, api).await?;
+    let tags = check_tag(api, parts, &identity, tag)?;
+    let name = identity.name.clone();
+    let user = User { name, tags, authorization, principal: Principal::User(identity), action: rule.action() };
+    match rule.scope {
+        Scope::Cluster | Scope::Metrics => {}
+        Scope::Peers if local::is_from_node(api, route, parts) => {}
+        Scope::Peers => {
+            return Err(refusal("User not authorised to access object").detailed("only nodes may use this route"));
         }
-    })?;
-    if identity.name != name {
-        check_address(parts, api, &identity.name)?;
+        Scope::Vhosts(_) | Scope::NewInVhost => {
+            if let Some(vhost) = vhost_in_path(api, route, parts).await? {
+                let catalog = api.cluster.catalog();
+                catalog.vhost(&vhost).map_err(|missing| match rule.scope {
+                    Scope::NewInVhost => ApiError::not_found("vhost_not_found"),
+                    _ => ApiError::missing(missing.to_string()),
+                })?;
+                user.check(&catalog, &vhost)?;
+            }
+        }
     }
-    let tags = match &identity.grants {
-        Some(grants) => grants.tags.clone(),
-        None => api.cluster.catalog().user(&identity.name).map(|known| known.tags.clone()).unwrap_or_default(),
-    };
-    Ok((identity, tags))
-}
-
-/// Checks the login of somebody who is going to use the management page.
-pub(super) async fn log_in_to_page(parts: &Parts, api: &Api, name: &str, password: String) -> Result<(), ApiError> {
-    let (identity, tags) = log_in(parts, api, name, password).await?;
-    if identity.grants.is_some() {
-        return Err(ApiError::bad_request("the page takes passwords only, no access tokens"));
-    }
-    note(parts, name);
-    if !may_use_api(&tags) {
-        return Err(not_management(parts, name));
-    }
+    standby::check_request(api, parts)?;
+    parts.extensions.insert(user);
     Ok(())
 }
 
-/// A node that has not read the catalog yet knows no user and no session.
-fn check_ready(api: &Api) -> Result<(), ApiError> {
-    let nobody_is = api.cluster.catalog().users().len() == 0;
-    match api.cluster.outage().filter(|_| nobody_is) {
-        Some(why) => Err(ApiError::unavailable(format!("no user is known here yet: {why}"))),
-        None => Ok(()),
-    }
+async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> Result<Option<String>, ApiError> {
+    let Some(wanted) = vhost_parameter(route) else { return Ok(None) };
+    let parameters = RawPathParams::from_request_parts(parts, api).await;
+    let parameters = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let vhost = parameters.iter().find(|(name, _)| *name == wanted).map(|(_, vhost)| vhost.to_owned());
+    vhost.map(Some).ok_or_else(|| ApiError::bad_request("the path names no virtual host"))
 }
 
-fn check_address(parts: &Parts, api: &Api, name: &str) -> Result<(), ApiError> {
-    if caller(parts).is_some_and(|caller| may_ask_from(parts, api, name, caller)) {
+/// Names the user in the audit log, checks the tag, and returns all of the user's tags.
+fn check_tag(api: &Api, parts: &Parts, identity: &Identity, tag: Tag) -> Result<BTreeSet<String>, ApiError> {
+    let Identity { name, grants } = identity;
+    if let Some(entry) = parts.extensions.get::<Entry>() {
+        entry.set_user(name);
+    }
+    let tags = match grants {
+        Some(grants) => grants.tags.clone(),
+        None => api.cluster.catalog().user(name).map(|user| user.tags.clone()).unwrap_or_default(),
+    };
+    let checked = require(name, &tags, Tag::Management).and_then(|()| require(name, &tags, tag));
+    checked.inspect_err(|error| log_refusal(parts, name, error.rabbitmq_reason()))?;
+    Ok(tags)
+}
+
+fn require(user: &str, tags: &BTreeSet<String>, tag: Tag) -> Result<(), ApiError> {
+    if tag.is_among(tags) {
         return Ok(());
     }
-    let reason = "it may ask from the node's own machine only (users.loopback-only)";
-    tell(parts, name, reason);
-    Err(ApiError::login(format!("user '{name}' is refused: {reason}")))
+    let reason = match tag {
+        Tag::Management => "Not management user",
+        Tag::Monitoring => "Not monitor user",
+        Tag::Administrator => "Not administrator user",
+        Tag::Policymaker | Tag::Impersonator => "User not authorised to access object",
+    };
+    let names = match tag.granted_by() {
+        [others @ .., last] if !others.is_empty() => format!("{} or {last}", others.join(", ")),
+        names => names.concat(),
+    };
+    Err(refusal(reason).detailed(format!("user '{user}' needs the tag {names}")))
 }
 
-/// Checks the client's address for users who may log in from the node's own machine only. For paths
-/// below [`local::PREFIX`] the other nodes' addresses are accepted as well: they pass on requests
-/// of users on their own machines.
-fn may_ask_from(parts: &Parts, api: &Api, user: &str, caller: Caller) -> bool {
-    let from = caller.address.ip();
-    if caller.is_node || is_allowed_from(api.cluster.loopback_users(), user, from) {
-        return true;
+/// Checks a login to the management page.
+pub(super) async fn log_in_to_page(parts: &Parts, api: &Api, name: &str, password: String) -> Result<(), ApiError> {
+    let identity = log_in(parts, api, name, password).await?;
+    if identity.grants.is_some() {
+        return Err(ApiError::bad_request("the management page accepts passwords only, not access tokens"));
     }
-    parts.uri.path().starts_with(local::PREFIX)
-        && api
-            .cluster
-            .catalog()
-            .nodes()
-            .any(|node| node.addresses.http.parse::<SocketAddr>().is_ok_and(|http| http.ip() == from.to_canonical()))
-}
-
-/// User and password. A bearer token stands for both.
-fn decode(authorization: &str) -> Option<(String, String)> {
-    let (scheme, secret) = authorization.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some((String::new(), secret.trim().to_owned()));
-    }
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let text = String::from_utf8(STANDARD.decode(secret.trim()).ok()?).ok()?;
-    let (user, password) = text.split_once(':')?;
-    Some((user.to_owned(), password.to_owned()))
+    check_tag(api, parts, &identity, Tag::Management).map(drop)
 }

@@ -8,13 +8,13 @@ use warren_broker::ports::ProposalError;
 use warren_membership::catalog::{Command, Refusal, State};
 use warren_replication::types::Process;
 
-use super::access::Administrator;
+use super::access::User;
 use super::model::QueueAction;
 use super::{Api, ApiError, body};
 
 /// Performs the `action` of the body.
 pub(super) async fn act(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,

@@ -1,115 +1,123 @@
-//! The audit log: who has done or tried what over HTTP, from where, and how it ended. All commands and
-//! the management page come this way.
+//! The audit log: who changed or tried to change what over HTTP, from where, and with which outcome.
+//! All commands and the management page use the HTTP API.
 //!
-//! Each act is told three times: by a line of the log's module `audit`, by an event for those who
-//! listen to `amq.rabbitmq.event`, and, if it was done, by a note of the timeline. Bodies and query
-//! parameters are in none of them, since they may hold passwords.
+//! Each request is reported as a line of the log module `audit`, as an event on `amq.rabbitmq.event`,
+//! and, if it succeeded, on the timeline. Bodies and query parameters are left out because they may
+//! contain passwords.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::{ConnectInfo, MatchedPath, Request, State as Shared};
+use axum::extract::ConnectInfo;
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use tracing::info;
 use warren_amqp::Value;
 use warren_broker::events::Event;
 
 use super::listener::Caller;
-use super::{Api, local};
+use super::local::FromPeer;
+use super::{Api, ApiError};
 
-/// Requests that change nothing, and those of applications.
-const NO_ACTS: [&str; 7] = [
+/// The most audited requests in progress. Each outlives its connection, so the limit on connections
+/// does not bound them.
+pub(super) const MAX_IN_PROGRESS: usize = 1024;
+
+/// Routes that use `POST` but change nothing, and publishing, which is an application's traffic.
+const EXEMPT: [&str; 6] = [
     super::standby::CHANGES,
     super::standby::DEFINITIONS,
     "/api/exchanges/{vhost}/{name}/publish",
-    "/api/queues/{vhost}/{name}/get",
     "/api/policies/diff",
     "/api/policies/{vhost}/{name}/diff",
     "/api/operator-policies/{vhost}/{name}/diff",
 ];
 
-/// A request extension for the name of the user who asks, once that is known.
-#[derive(Clone, Default)]
-pub(super) struct By(Arc<OnceLock<String>>);
+/// The audit entry of a request in progress. It is also an extension of that request.
+#[derive(Clone, Debug)]
+pub(super) struct Entry(Arc<Fields>);
 
-impl By {
-    pub(super) fn is(&self, user: &str) {
-        // A request has one user.
-        let _ = self.0.set(user.to_owned());
-    }
-}
-
-/// Something that a user has done or tried.
-struct Act<'a> {
-    by: &'a str,
-    from: IpAddr,
-    method: &'a Method,
+#[derive(Debug)]
+struct Fields {
+    client: IpAddr,
+    method: Method,
     /// Still percent-encoded, so that names cannot break a line of the log.
-    path: &'a str,
-    status: StatusCode,
+    path: String,
+    /// Unset until the request is authenticated. Failed logins are logged elsewhere.
+    user: OnceLock<String>,
+    is_read_only: AtomicBool,
 }
 
-impl Act<'_> {
-    fn outcome(&self) -> &'static str {
-        match self.status.as_u16() {
-            ..400 => "done",
-            400..500 => "refused",
-            _ => "failed",
-        }
+/// Begins the entry of a request; `None` if it is not audited.
+pub(super) fn begin(route: &str, parts: &mut Parts) -> Option<Entry> {
+    // A forwarded request is audited by the node that received it from the user.
+    if parts.method.is_safe() || EXEMPT.contains(&route) || parts.extensions.get::<FromPeer>().is_some() {
+        return None;
+    }
+    let ConnectInfo(caller) = parts.extensions.get::<ConnectInfo<Caller>>()?;
+    let entry = Entry(Arc::new(Fields {
+        client: caller.address.ip().to_canonical(),
+        method: parts.method.clone(),
+        path: parts.uri.path().to_owned(),
+        user: OnceLock::new(),
+        is_read_only: AtomicBool::new(false),
+    }));
+    parts.extensions.insert(entry.clone());
+    Some(entry)
+}
+
+impl Entry {
+    pub(super) fn set_user(&self, user: &str) {
+        // A request has one user.
+        let _ = self.0.user.set(user.to_owned());
     }
 
-    fn tell(&self, api: &Api) {
-        let Self { by, from, method, path, status } = self;
-        let (outcome, status) = (self.outcome(), status.as_u16());
-        info!(target: "audit", user = by, client = %from, outcome, status, "{method} {path}");
+    /// Notes that the request has changed nothing, so that it is not logged.
+    pub(super) fn set_read_only(&self) {
+        self.0.is_read_only.store(true, Relaxed);
+    }
+
+    /// Runs the request to its end and logs it. That happens in a task of its own: a client that
+    /// disconnects must not cancel the entry of a change that is already under way.
+    pub(super) async fn complete(self, api: Api, respond: impl Future<Output = Response> + Send + 'static) -> Response {
+        let permit = Arc::clone(&api.audited).acquire_owned().await;
+        let task = tokio::spawn(async move {
+            let response = respond.await;
+            self.write(&api, response.status());
+            drop(permit);
+            response
+        });
+        task.await.unwrap_or_else(|_| ApiError::unavailable("the request was interrupted").into_response())
+    }
+
+    fn write(&self, api: &Api, status: StatusCode) {
+        let Fields { client, method, path, user, is_read_only } = &*self.0;
+        let Some(user) = user.get().filter(|_| !is_read_only.load(Relaxed)) else { return };
+        let status = status.as_u16();
+        let (outcome, key) = match status {
+            ..400 => ("done", "audit.done"),
+            400..500 => ("refused", "audit.refused"),
+            _ => ("failed", "audit.failed"),
+        };
+        info!(target: "audit", user = user.as_str(), client = %client, outcome, status, "{method} {path}");
         api.cluster.events().tell(|| {
-            let key = match outcome {
-                "done" => "audit.done",
-                "refused" => "audit.refused",
-                _ => "audit.failed",
-            };
             let fields = [
                 ("method", Value::text(method.as_str())),
-                ("path", Value::text(*path)),
+                ("path", Value::text(path.as_str())),
                 ("status", Value::I64(status.into())),
-                ("peer_host", Value::text(from.to_string())),
+                ("peer_host", Value::text(client.to_string())),
             ];
-            Event::new(key, fields).by(by)
+            Event::new(key, fields).by(user)
         });
-        let verb = match **method {
+        let verb = match *method {
             Method::DELETE => "deleted",
             Method::PUT => "set",
-            _ => "asked for",
+            _ => "requested",
         };
         if outcome == "done" && !path.starts_with("/api/login") {
-            api.timeline.changed(by, verb, path.trim_start_matches("/api/"));
+            api.timeline.changed(user, verb, path.trim_start_matches("/api/"));
         }
     }
-}
-
-pub(super) async fn log(
-    Shared(api): Shared<Api>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    // What one node asks of another was told by the first.
-    let is_act = [Method::PUT, Method::POST, Method::DELETE].contains(&method)
-        && !path.starts_with(local::PREFIX)
-        && route.is_some_and(|route| !NO_ACTS.contains(&route));
-    if !is_act {
-        return next.run(request).await;
-    }
-    let by = By::default();
-    request.extensions_mut().insert(by.clone());
-    let response = next.run(request).await;
-    if let Some(by) = by.0.get() {
-        let from = caller.address.ip().to_canonical();
-        Act { by, from, method: &method, path: &path, status: response.status() }.tell(&api);
-    }
-    response
 }

@@ -92,28 +92,25 @@ pub(super) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) ->
 }
 
 /// The bindings of a vhost that match `wanted`.
-fn some(api: &Api, user: &User, vhost: &str, wanted: impl Fn(&Row<'_>) -> bool) -> Result<Vec<Value>, ApiError> {
+fn some(api: &Api, vhost: &str, wanted: impl Fn(&Row<'_>) -> bool) -> Vec<Value> {
     let (catalog, none) = (api.cluster.catalog(), Arguments::new());
-    user.enter(&catalog, vhost)?;
-    Ok(of_vhost(&catalog, vhost, &none).iter().filter(|row| wanted(row)).map(Row::json).collect())
+    of_vhost(&catalog, vhost, &none).iter().filter(|row| wanted(row)).map(Row::json).collect()
 }
 
 pub(super) async fn list_of_vhost(
-    user: User,
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, &vhost, |_| true)?)
+    list.answer(some(&api, &vhost, |_| true))
 }
 
 pub(super) async fn of_queue(
-    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, queue)): Path<(String, String)>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    let mut rows = some(&api, &user, &vhost, |row| row.is_queue && row.destination == queue)?;
+    let mut rows = some(&api, &vhost, |row| row.is_queue && row.destination == queue);
     if rows.is_empty() {
         // As in RabbitMQ, which shows this binding even if the queue does not exist.
         rows.push(default_row(&vhost, &queue, &Arguments::new()).json());
@@ -122,23 +119,21 @@ pub(super) async fn of_queue(
 }
 
 pub(super) async fn out_of(
-    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, path)): Path<(String, String)>,
     list: Listing,
 ) -> Result<Response, ApiError> {
     let name = name_of(&path);
-    list.answer(some(&api, &user, &vhost, |row| row.source == name)?)
+    list.answer(some(&api, &vhost, |row| row.source == name))
 }
 
 pub(super) async fn into(
-    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, path)): Path<(String, String)>,
     list: Listing,
 ) -> Result<Response, ApiError> {
     let name = name_of(&path);
-    list.answer(some(&api, &user, &vhost, |row| !row.is_queue && row.destination == name)?)
+    list.answer(some(&api, &vhost, |row| !row.is_queue && row.destination == name))
 }
 
 /// Path parameters: vhost, source, `q` or `e`, destination.
@@ -154,14 +149,13 @@ fn is_queue(letter: &str) -> Result<bool, ApiError> {
 }
 
 pub(super) async fn between(
-    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, source, letter, destination)): Path<Between>,
     list: Listing,
 ) -> Result<Response, ApiError> {
     let (source, is_queue) = (name_of(&source), is_queue(&letter)?);
     let meant = |row: &Row<'_>| (row.source, row.is_queue, row.destination) == (source, is_queue, destination.as_str());
-    list.answer(some(&api, &user, &vhost, meant)?)
+    list.answer(some(&api, &vhost, meant))
 }
 
 /// A binding between these two, yet without a routing key and arguments.
@@ -185,7 +179,6 @@ pub(super) async fn make(
 ) -> Result<Response, ApiError> {
     let body = Body::read(&bytes, BIND)?;
     let is_queue = is_queue(&letter)?;
-    super::queues::change::enter_to_change(&api, &user, &vhost)?;
     let bind = Bind {
         routing_key: body.text_or_empty("routing_key").to_owned(),
         arguments: arguments_of(&body)?,
@@ -220,10 +213,9 @@ pub(super) async fn declare(api: &Api, user: &User, bind: Bind) -> Result<(), Ap
 type One = (String, String, String, String, String);
 
 /// Finds a binding by its properties key. Returns it as it is shown, and as operations take it.
-fn find(api: &Api, user: &User, (vhost, source, letter, destination, key): &One) -> Result<(Value, Bind), ApiError> {
+fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> Result<(Value, Bind), ApiError> {
     let (source, is_queue) = (name_of(source), is_queue(letter)?);
     let (catalog, none) = (api.cluster.catalog(), Arguments::new());
-    user.enter(&catalog, vhost)?;
     let mut rows = of_vhost(&catalog, vhost, &none);
     rows.retain(|row| (row.source, row.is_queue, row.destination) == (source, is_queue, destination.as_str()));
     // Some tools send the key as they received it, others decode it first.
@@ -237,13 +229,8 @@ fn find(api: &Api, user: &User, (vhost, source, letter, destination, key): &One)
     Ok((row.json(), Bind { routing_key, arguments, ..bind(api, vhost, source, is_queue, destination) }))
 }
 
-pub(super) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(path): Path<One>,
-    list: Listing,
-) -> Result<Response, ApiError> {
-    Ok(list.one(find(&api, &user, &path)?.0))
+pub(super) async fn one(Shared(api): Shared<Api>, Path(path): Path<One>, list: Listing) -> Result<Response, ApiError> {
+    Ok(list.one(find(&api, &path)?.0))
 }
 
 pub(super) async fn delete(
@@ -251,7 +238,7 @@ pub(super) async fn delete(
     Shared(api): Shared<Api>,
     Path(path): Path<One>,
 ) -> Result<StatusCode, ApiError> {
-    let bind = find(&api, &user, &path)?.1;
+    let bind = find(&api, &path)?.1;
     let access = user.access(&bind.vhost);
     let change = {
         let catalog = api.cluster.catalog();

@@ -15,7 +15,7 @@ use warren_broker::tally::Tally;
 use warren_membership::catalog::{Queue, State, Value as Argument};
 use warren_replication::types::QueueId;
 
-use super::access::{Administrator, Monitor, User, refusal};
+use super::access::{User, refusal};
 use super::fields::{self, Field, Query, may};
 use super::json::shown;
 use super::listing::{Listing, Part};
@@ -342,11 +342,6 @@ pub(super) fn counted<const N: usize>(counts: [(&str, u64); N], rates: impl FnOn
 
 // Requests that read.
 
-/// Checks that the user may access the vhost, if one is given.
-fn in_vhost(api: &Api, user: &User, vhost: Option<&str>) -> Result<(), ApiError> {
-    vhost.map_or(Ok(()), |vhost| user.enter(&api.cluster.catalog(), vhost))
-}
-
 /// A list of the clients in a vhost, or of all.
 async fn answer(
     api: &Api,
@@ -355,7 +350,6 @@ async fn answer(
     vhost: Option<String>,
     list: &Listing,
 ) -> Result<Response, ApiError> {
-    in_vhost(api, user, vhost.as_deref())?;
     let wanted = Wanted::new(kind, vhost.map_or(Of::All, Of::Vhost), list);
     wanted.list.merge(everywhere(api, user, &wanted).await)
 }
@@ -364,6 +358,12 @@ async fn answer(
 async fn all(api: &Api, user: &User, kind: Kind, of: Of) -> Vec<Value> {
     let wanted = Wanted::new(kind, of, &Listing::default());
     everywhere(api, user, &wanted).await.into_iter().flat_map(Part::rows).collect()
+}
+
+/// The number of connections that the user may see, and of their channels.
+pub(super) async fn count(api: &Api, user: &User) -> (u64, u64) {
+    let connections = all(api, user, Kind::Connections, Of::All).await;
+    (connections.len() as u64, connections.iter().filter_map(|row| row["channels"].as_u64()).sum())
 }
 
 /// The consumers of a queue that the user may see.
@@ -449,7 +449,7 @@ pub(super) async fn channel_named(
 }
 
 pub(super) async fn connections_of_user(
-    user: Monitor,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     list: Listing,
@@ -513,7 +513,7 @@ pub(super) async fn close_connection(
 }
 
 pub(super) async fn close_connections_of_user(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     uri: Uri,

@@ -47,9 +47,9 @@ const ROUTES: [(&str, &str); 30] = [
     ("PUT DELETE", "permissions/*/*"),
 ];
 
-/// Marks a request whose user sees all virtual hosts with any management tag, as in 0.1.0.
+/// Marks a request that is answered as 0.1.0 did.
 #[derive(Clone, Copy)]
-pub(super) struct SeesAll;
+pub(super) struct FirstDialect;
 
 fn says(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
@@ -91,10 +91,7 @@ pub(super) async fn translate(Shared(api): Shared<Api>, mut request: Request, ne
     let Some(route) = route else { return next.run(request).await };
     let method = request.method().clone();
     request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static(WARREN_JSON));
-    // Parameters hold passwords, and were for administrators only.
-    if method == Method::GET && !route.starts_with("parameters") {
-        request.extensions_mut().insert(SeesAll);
-    }
+    request.extensions_mut().insert(FirstDialect);
     let mut response = next.run(request).await;
     let error = response.extensions_mut().remove::<ApiError>();
     let asks_for_login = response.headers().contains_key(header::WWW_AUTHENTICATE);

@@ -14,7 +14,6 @@ use axum::http::StatusCode;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-use super::access::{Administrator, Monitor};
 use super::model::{DrillRecord, DrillRow, DrillRun, DrillsView};
 use super::{Api, ApiError, DRILLS};
 
@@ -64,18 +63,14 @@ fn runs(cluster: &Path) -> Vec<DrillRun> {
 }
 
 /// `GET /api/drills`.
-pub(super) async fn list(_: Monitor, Shared(api): Shared<Api>) -> Result<Json<DrillsView>, ApiError> {
+pub(super) async fn list(Shared(api): Shared<Api>) -> Result<Json<DrillsView>, ApiError> {
     let Some(cluster) = api.cluster.drills() else { return Ok(Json(DrillsView::default())) };
     let drills = catalogue(&cluster).await?;
     Ok(Json(DrillsView { folder: Some(cluster.display().to_string()), drills, runs: runs(&cluster) }))
 }
 
 /// `GET /api/drills/{id}`.
-pub(super) async fn one(
-    _: Monitor,
-    Shared(api): Shared<Api>,
-    Named(id): Named<String>,
-) -> Result<Json<DrillRecord>, ApiError> {
+pub(super) async fn one(Shared(api): Shared<Api>, Named(id): Named<String>) -> Result<Json<DrillRecord>, ApiError> {
     let file = |id: u64| Some(api.cluster.drills()?.join(DRILLS).join(format!("{id}.json")));
     let record = id.parse().ok().and_then(file).and_then(|file| read(&file));
     record.map(Json).ok_or_else(|| ApiError::missing(format!("no drill '{id}' was started here lately")))
@@ -83,7 +78,6 @@ pub(super) async fn one(
 
 /// `POST /api/drills/{name}`: starts a drill, and returns as soon as it has begun.
 pub(super) async fn start(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Named(name): Named<String>,
 ) -> Result<(StatusCode, Json<DrillRun>), ApiError> {

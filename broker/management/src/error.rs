@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use warren_broker::local_publish::Blocked;
 use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
 use warren_membership::catalog::Refusal;
@@ -71,6 +72,10 @@ impl ApiError {
         self.detail.as_ref().unwrap_or(&self.reason)
     }
 
+    pub(super) fn rabbitmq_reason(&self) -> &str {
+        &self.reason
+    }
+
     /// Whether this is RabbitMQ's bad request for a user or virtual host that does not exist.
     pub(super) fn is_of_unknown_name(&self) -> bool {
         self.reason.ends_with("_not_found") || self.reason.starts_with("no_such_user")
@@ -125,11 +130,17 @@ impl From<ProposalError> for ApiError {
     }
 }
 
+impl From<Blocked> for ApiError {
+    fn from(blocked: Blocked) -> Self {
+        Self::unavailable(blocked.to_string())
+    }
+}
+
 impl From<OperationError> for ApiError {
     fn from(error: OperationError) -> Self {
         match error {
             OperationError::Refused(refusal) => refusal.into(),
-            OperationError::AccessRefused(_) => super::access::refusal("Access refused."),
+            OperationError::AccessRefused(text) => super::access::refusal("Access refused.").detailed(text),
             other => Self::bad_request(other.to_string()),
         }
     }

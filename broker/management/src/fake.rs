@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use warren_broker::backup::{Note, Record};
 use warren_broker::clients::ConnectionReport;
 use warren_broker::direct::Direct;
+use warren_broker::local_publish::MessageLimits;
 use warren_broker::passwords::Passwords;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
@@ -295,6 +296,10 @@ impl Cluster for FakeCluster {
 
     fn close_clients(&self, _: CloseReason<'_>) -> usize {
         0
+    }
+
+    fn message_limits(&self) -> MessageLimits {
+        MessageLimits { body: 1 << 20, properties: 1 << 17 }
     }
 
     fn loopback_users(&self) -> &[String] {

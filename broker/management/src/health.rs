@@ -60,18 +60,18 @@ fn failed(reason: &str, mut more: Value) -> Response {
 }
 
 /// Whether the node serves clients, in the form of RabbitMQ's checks.
-pub(super) async fn in_service(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn in_service(Shared(api): Shared<Api>) -> Response {
     match api.cluster.health() {
         Ok(()) => ok().into_response(),
         Err(reason) => failed(&reason, json!({})),
     }
 }
 
-pub(super) async fn alarms(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn alarms(Shared(api): Shared<Api>) -> Response {
     alarms_of(&api.cluster.nodes())
 }
 
-pub(super) async fn local_alarms(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn local_alarms(Shared(api): Shared<Api>) -> Response {
     let mut nodes = api.cluster.nodes();
     nodes.retain(|node| node.name == api.cluster.name());
     alarms_of(&nodes)
@@ -95,18 +95,19 @@ fn alarms_of(nodes: &[NodeRow]) -> Response {
 
 /// Virtual hosts have no processes of their own that could fail: they are available whenever the
 /// node serves clients.
-pub(super) async fn virtual_hosts(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn virtual_hosts(user: User, Shared(api): Shared<Api>) -> Response {
     match api.cluster.health() {
         Ok(()) => ok().into_response(),
         Err(reason) => {
             let catalog = api.cluster.catalog();
-            let vhosts: Vec<&str> = catalog.vhosts().map(|(name, _)| name).collect();
+            let vhosts: Vec<&str> =
+                catalog.vhosts().map(|(name, _)| name).filter(|name| user.sees(&catalog, name)).collect();
             failed(&reason, json!({ "virtual-hosts": vhosts }))
         }
     }
 }
 
-pub(super) async fn port(_: User, Shared(api): Shared<Api>, Path(port): Path<String>) -> Response {
+pub(super) async fn port(Shared(api): Shared<Api>, Path(port): Path<String>) -> Response {
     let Ok(wanted) = port.parse::<u16>() else { return ApiError::bad_request("Invalid port").into_response() };
     let ports: Vec<u16> = api.cluster.listeners().into_iter().map(|(_, address)| address.port()).collect();
     match ports.contains(&wanted) {
@@ -115,7 +116,7 @@ pub(super) async fn port(_: User, Shared(api): Shared<Api>, Path(port): Path<Str
     }
 }
 
-pub(super) async fn protocol(_: User, Shared(api): Shared<Api>, Path(protocol): Path<String>) -> Response {
+pub(super) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<String>) -> Response {
     let wanted = match protocol.as_str() {
         "amqp091" | "amqp0-9-1" => "amqp",
         "amqps" => "amqp/ssl",
@@ -130,7 +131,6 @@ pub(super) async fn protocol(_: User, Shared(api): Shared<Api>, Path(protocol): 
 
 /// Whether the certificates of all TLS listeners stay valid for the given time.
 pub(super) async fn certificates(
-    _: User,
     Shared(api): Shared<Api>,
     Path((within, unit)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
@@ -167,7 +167,7 @@ pub(super) fn date(seconds: u64) -> String {
 }
 
 /// Whether this node is below its limit on client connections.
-pub(super) async fn room(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn room(Shared(api): Shared<Api>) -> Response {
     let numbers = api.cluster.numbers();
     if numbers.connections < numbers.most_connections {
         return ok().into_response();
@@ -177,30 +177,26 @@ pub(super) async fn room(_: User, Shared(api): Shared<Api>) -> Response {
 }
 
 /// An old check of RabbitMQ's that monitoring tools still make.
-pub(super) async fn old(user: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn old(Shared(api): Shared<Api>) -> Response {
     match api.cluster.health() {
-        Ok(()) => local_alarms(user, Shared(api)).await,
+        Ok(()) => local_alarms(Shared(api)).await,
         Err(reason) => failed(&reason, json!({})),
     }
 }
 
 /// The same check for a node by its name. Another node is judged by what this one knows of it.
-pub(super) async fn old_of(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<Response, ApiError> {
+pub(super) async fn old_of(Shared(api): Shared<Api>, Path(name): Path<String>) -> Result<Response, ApiError> {
     let nodes = api.cluster.nodes();
     let node = nodes.iter().find(|node| node.name == name);
     let node = node.ok_or_else(|| ApiError::missing(format!("no node '{name}' in the cluster")))?;
     if node.name == api.cluster.name() {
-        return Ok(old(user, Shared(api)).await);
+        return Ok(old(Shared(api)).await);
     }
     Ok(if node.alive { alarms_of(std::slice::from_ref(node)) } else { failed("the node is down", json!({})) })
 }
 
 /// Whether the others can go on without this node: they have a majority, and all of each queue.
-pub(super) async fn critical(_: User, Shared(api): Shared<Api>) -> Response {
+pub(super) async fn critical(user: User, Shared(api): Shared<Api>) -> Response {
     let nodes = api.cluster.nodes();
     if nodes.len() == 1 {
         return Json(json!({ "status": "ok", "reason": "single node cluster" })).into_response();
@@ -217,8 +213,11 @@ pub(super) async fn critical(_: User, Shared(api): Shared<Api>) -> Response {
         let mut in_sync = queue.assignment.isr.iter().map(|member| member.node).filter(|node| live.contains(node));
         queue.plan.placement != Placement::Local && in_sync.next() == Some(here) && in_sync.next().is_none()
     });
+    let stops: Vec<_> = stops.map(|(_, queue)| queue).collect();
     let queues: Vec<Value> = stops
-        .map(|(_, queue)| {
+        .iter()
+        .filter(|queue| user.sees(&catalog, &queue.vhost))
+        .map(|queue| {
             let readable = format!("queue '{}' in vhost '{}'", queue.name, queue.vhost);
             json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": "classic" })
         })
@@ -226,7 +225,7 @@ pub(super) async fn critical(_: User, Shared(api): Shared<Api>) -> Response {
     if others <= voters / 2 {
         return failed("without this node there is no majority of the nodes", json!({ "queues": queues }));
     }
-    if queues.is_empty() {
+    if stops.is_empty() {
         return ok().into_response();
     }
     failed("only this node has all of some queues", json!({ "queues": queues }))

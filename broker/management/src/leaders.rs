@@ -9,19 +9,19 @@ use serde::Deserialize;
 use warren_membership::catalog::{self, Command, Move, Node, State};
 use warren_replication::types::{NodeId, QueueId};
 
-use super::access::{Administrator, User};
+use super::access::User;
 use super::model::{DrainView, MoveRow};
 use super::queues::node_name;
 use super::{Api, ApiError};
 
 /// The progress of a node's drain.
 pub(super) async fn view(
-    _: User,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
     let node = node(&api, &name)?;
-    Ok(Json(view_of(&api, node, name)))
+    Ok(Json(view_of(&api, &user, node, name)))
 }
 
 fn node(api: &Api, name: &str) -> Result<NodeId, ApiError> {
@@ -29,7 +29,7 @@ fn node(api: &Api, name: &str) -> Result<NodeId, ApiError> {
     node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))
 }
 
-fn view_of(api: &Api, node: NodeId, name: String) -> DrainView {
+fn view_of(api: &Api, user: &User, node: NodeId, name: String) -> DrainView {
     let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
     let catalog = api.cluster.catalog();
     let led = catalog.led_of(node, &live);
@@ -42,6 +42,7 @@ fn view_of(api: &Api, node: NodeId, name: String) -> DrainView {
         stuck: stuck
             .into_iter()
             .filter_map(|id| place(&catalog, id))
+            .filter(|(_, vhost)| user.sees(&catalog, vhost))
             .map(|(name, at)| format!("{name} in {at}"))
             .collect(),
     }
@@ -53,26 +54,26 @@ fn place(catalog: &State, queue: QueueId) -> Option<(String, String)> {
 
 /// Hands over all queues that the node leads to other nodes, and gives it no new ones to lead.
 pub(super) async fn drain(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
-    set(&api, &user.name, name, true).await
+    set(&api, &user, name, true).await
 }
 
 /// Lets the node lead queues again.
 pub(super) async fn undrain(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
-    set(&api, &user.name, name, false).await
+    set(&api, &user, name, false).await
 }
 
-async fn set(api: &Api, by: &str, name: String, drained: bool) -> Result<Json<DrainView>, ApiError> {
+async fn set(api: &Api, user: &User, name: String, drained: bool) -> Result<Json<DrainView>, ApiError> {
     let node = node(api, &name)?;
-    api.cluster.propose(by, Command::Drain { node, drained }).await?;
-    Ok(Json(view_of(api, node, name)))
+    api.cluster.propose(&user.name, Command::Drain { node, drained }).await?;
+    Ok(Json(view_of(api, user, node, name)))
 }
 
 #[derive(Deserialize)]
@@ -81,7 +82,7 @@ pub(super) struct Among {
 }
 
 impl Among {
-    fn moves(&self, api: &Api) -> Vec<(Move, MoveRow)> {
+    fn moves(&self, api: &Api, user: &User) -> Vec<(Move, MoveRow)> {
         let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
         let catalog = api.cluster.catalog();
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
@@ -89,22 +90,23 @@ impl Among {
             let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
             Some((step, MoveRow { queue, vhost, from, to }))
         });
+        let moves = moves.filter(|(_, row)| user.sees(&catalog, &row.vhost));
         moves.filter(|(_, row)| self.vhost.as_ref().is_none_or(|vhost| *vhost == row.vhost)).collect()
     }
 }
 
 /// The queues that rebalancing would hand over.
-pub(super) async fn unbalanced(_: User, Shared(api): Shared<Api>, Query(among): Query<Among>) -> Json<Vec<MoveRow>> {
-    Json(among.moves(&api).into_iter().map(|(_, row)| row).collect())
+pub(super) async fn unbalanced(user: User, Shared(api): Shared<Api>, Query(among): Query<Among>) -> Json<Vec<MoveRow>> {
+    Json(among.moves(&api, &user).into_iter().map(|(_, row)| row).collect())
 }
 
 /// Rebalances the leaders, and returns the queues that are going to be handed over.
 pub(super) async fn rebalance(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Query(among): Query<Among>,
 ) -> Result<Json<Vec<MoveRow>>, ApiError> {
-    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api).into_iter().unzip();
+    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user).into_iter().unzip();
     if !moves.is_empty() {
         let moves = moves.into_iter().map(|step| (step.queue, step.epoch, step.to)).collect();
         api.cluster.propose(&user.name, Command::PlanHandovers { moves }).await?;
@@ -113,6 +115,6 @@ pub(super) async fn rebalance(
 }
 
 /// RabbitMQ's request for rebalancing, whose response is empty.
-pub(super) async fn rebalance_quietly(administrator: Administrator, api: Shared<Api>) -> Result<StatusCode, ApiError> {
+pub(super) async fn rebalance_quietly(administrator: User, api: Shared<Api>) -> Result<StatusCode, ApiError> {
     rebalance(administrator, api, Query(Among { vhost: None })).await.map(|_| StatusCode::NO_CONTENT)
 }

@@ -9,9 +9,9 @@
 //! session of the page.
 //!
 //! - `routes.rs`: all routes; `operations.rs`: builds the router and the OpenAPI document from them
-//! - `access.rs`: authentication and authorization; `fields.rs`: fields of queries and bodies;
+//! - `authentication.rs`: who sends a request; `access.rs`: each route's rule; `fields.rs`: fields of queries and bodies;
 //!   `listing.rs`: sorted, filtered and paged lists; `json.rs`: AMQP arguments as JSON; `error.rs`:
-//!   error responses; `audit.rs`: tells who did what; `dialect.rs`: the answers of release 0.1.0
+//!   error responses; `audit.rs`: the audit log; `dialect.rs`: the answers of release 0.1.0
 //! - `page.rs`: serves the files of the management page, which are in `page/`; `sessions.rs`: keeps its
 //!   users logged in; `timeline.rs`: what happened lately
 //! - `traces.rs`: finds out where a message has been
@@ -26,6 +26,7 @@ mod about;
 mod access;
 mod actions;
 mod audit;
+mod authentication;
 mod backup;
 mod bindings;
 pub mod client;
@@ -95,9 +96,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tower::util::MapRequest;
 use warren_broker::clients::ConnectionReport;
+use warren_broker::local_publish::MessageLimits;
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::Tally;
@@ -225,6 +227,14 @@ pub trait Cluster: Broker {
     /// Closes connections of this node and returns how many.
     fn close_clients(&self, reason: CloseReason<'_>) -> usize;
 
+    /// Whether `/metrics` at the HTTP address needs no login.
+    fn has_public_metrics(&self) -> bool {
+        true
+    }
+
+    /// The largest message that the node accepts.
+    fn message_limits(&self) -> MessageLimits;
+
     /// Users who may log in from the node's own machine only.
     fn loopback_users(&self) -> &[String];
 
@@ -301,6 +311,8 @@ struct Api {
     standby: Arc<standby::Progress>,
     /// The connections to the other nodes.
     nodes: Arc<Nodes>,
+    /// Bounds the audited requests in progress.
+    audited: Arc<Semaphore>,
 }
 
 impl Api {
@@ -313,6 +325,7 @@ impl Api {
             timeline: Arc::default(),
             standby: Arc::default(),
             nodes: Arc::new(Nodes::new(trust)),
+            audited: Arc::new(Semaphore::new(audit::MAX_IN_PROGRESS)),
         }
     }
 }

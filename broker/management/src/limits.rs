@@ -8,9 +8,10 @@ use axum::extract::{Path, State as Shared};
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
+use warren_broker::authorization::Tag;
 use warren_membership::catalog::{Command, UserLimits, VhostLimits};
 
-use super::access::{Administrator, User};
+use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};
 use super::listing::Listing;
 use super::{Api, ApiError};
@@ -97,12 +98,11 @@ pub(super) async fn vhost(
     Path(name): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    user.enter(&api.cluster.catalog(), &name)?;
     list.answer(vhost_rows(&api, &user, Some(&name)))
 }
 
-pub(super) async fn users(_: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
-    list.answer(user_rows(&api, None))
+pub(super) async fn users(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    list.answer(user_rows(&api, (!user.is_monitor()).then_some(user.name.as_str())))
 }
 
 fn user_rows(api: &Api, only: Option<&str>) -> Vec<Value> {
@@ -113,11 +113,14 @@ fn user_rows(api: &Api, only: Option<&str>) -> Vec<Value> {
 }
 
 pub(super) async fn user(
-    _: User,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
+    if name != user.name {
+        user.require(Tag::Monitoring)?;
+    }
     if api.cluster.catalog().user(&name).is_none() {
         return Err(ApiError::missing(format!("no user '{name}'")));
     }
@@ -147,7 +150,7 @@ async fn limit_of_user(api: &Api, by: &str, name: String, wanted: &Map<String, V
 }
 
 pub(super) async fn limit_vhost(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     bytes: Bytes,
@@ -156,7 +159,7 @@ pub(super) async fn limit_vhost(
 }
 
 pub(super) async fn limit_vhost_by(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((name, limited)): Path<(String, String)>,
     bytes: Bytes,
@@ -166,7 +169,7 @@ pub(super) async fn limit_vhost_by(
 }
 
 pub(super) async fn free_vhost(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -180,7 +183,7 @@ fn lifted(name: String, known: &[Field]) -> Map<String, Value> {
 }
 
 pub(super) async fn free_vhost_of(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((name, limited)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
@@ -188,7 +191,7 @@ pub(super) async fn free_vhost_of(
 }
 
 pub(super) async fn limit_user(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     bytes: Bytes,
@@ -197,7 +200,7 @@ pub(super) async fn limit_user(
 }
 
 pub(super) async fn limit_user_by(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((name, limited)): Path<(String, String)>,
     bytes: Bytes,
@@ -207,7 +210,7 @@ pub(super) async fn limit_user_by(
 }
 
 pub(super) async fn free_user(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -216,7 +219,7 @@ pub(super) async fn free_user(
 }
 
 pub(super) async fn free_user_of(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((name, limited)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use warren_amqp::uri::Uri;
 use warren_links::{From, Kind, LinkKey, LinkPlan, SHOVEL, Snapshot, To};
 
-use super::access::{Administrator, Policymaker, User};
+use super::access::User;
 use super::fields::Query;
 use super::health::date;
 use super::listing::Listing;
@@ -24,8 +24,11 @@ use super::{Api, ApiError, parameters};
 /// The path at which a node reports the links that it runs.
 pub(super) const LOCAL: &str = "/api/local/links";
 
-pub(super) async fn local(_: User, Shared(api): Shared<Api>) -> Json<Vec<LinkRow>> {
-    Json(run_here(&api))
+pub(super) async fn local(user: User, Shared(api): Shared<Api>) -> Json<Vec<LinkRow>> {
+    let mut rows = run_here(&api);
+    let catalog = api.cluster.catalog();
+    rows.retain(|row| user.sees(&catalog, &row.vhost));
+    Json(rows)
 }
 
 fn run_here(api: &Api) -> Vec<LinkRow> {
@@ -41,6 +44,7 @@ fn link(node: &str, plan: &LinkPlan, state: &Snapshot) -> LinkRow {
         vhost: key.vhost.clone(),
         upstream: Some(key.upstream.clone()).filter(|upstream| !upstream.is_empty()),
         origin: plan.origin.name().to_owned(),
+        owner: plan.authority.principal().user().map(str::to_owned),
         node: node.to_owned(),
         state: state.condition.word().to_owned(),
         why: match &state.condition {
@@ -131,9 +135,6 @@ async fn some(
     vhost: Option<&str>,
     is_wanted: fn(&str) -> bool,
 ) -> Result<Vec<Value>, ApiError> {
-    if let Some(vhost) = vhost {
-        user.enter(&api.cluster.catalog(), vhost)?;
-    }
     let rows = everywhere(api, &user.authorization, is_wanted).await;
     let catalog = api.cluster.catalog();
     let seen =
@@ -224,7 +225,7 @@ pub(super) async fn everywhere(api: &Api, authorization: &str, wanted: impl Fn(&
 
 /// RabbitMQ's request to create a shovel, which is a runtime parameter.
 pub(super) async fn put_shovel(
-    user: Policymaker,
+    user: User,
     api: Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
@@ -233,7 +234,7 @@ pub(super) async fn put_shovel(
 }
 
 pub(super) async fn delete_shovel(
-    user: Policymaker,
+    user: User,
     api: Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
@@ -241,13 +242,13 @@ pub(super) async fn delete_shovel(
 }
 
 /// Restarts a link if it runs on this node: it connects anew.
-pub(super) async fn restart_here(user: User, Shared(api): Shared<Api>, uri: axum::http::Uri) -> Json<bool> {
+pub(super) async fn restart_here(Shared(api): Shared<Api>, uri: axum::http::Uri) -> Json<bool> {
     let query = Query::parse(uri.query());
     let text = |name: &str| query.said(name).unwrap_or_default().to_owned();
     let kinds = [Kind::Shovel, Kind::ExchangeFederation, Kind::QueueFederation];
     let Some(kind) = kinds.into_iter().find(|kind| kind.name() == text("kind")) else { return Json(false) };
     let key = LinkKey { kind, vhost: text("vhost"), name: text("name"), upstream: text("upstream") };
-    Json(user.is_administrator() && api.cluster.restart_link(&key))
+    Json(api.cluster.restart_link(&key))
 }
 
 /// Restarts a link at the node that runs it.
@@ -263,7 +264,7 @@ async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, Ap
 }
 
 pub(super) async fn restart_shovel(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
@@ -272,7 +273,7 @@ pub(super) async fn restart_shovel(
 
 /// The link's `id` says all about it, so its node does not matter.
 pub(super) async fn restart_federation(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, id, _)): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request};
+use axum::http::request::Parts;
 use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -28,8 +29,8 @@ use tower::ServiceExt;
 use warren_replication::types::NodeId;
 use warren_trust::{Peer, Trust, dialer};
 
-use super::Api;
 use super::listener::{Caller, SILENCE};
+use super::{Api, links, queues};
 
 /// Paths with this prefix are for the other nodes.
 pub(super) const PREFIX: &str = "/api/local/";
@@ -291,6 +292,19 @@ impl Nodes {
     }
 }
 
+/// Marks a request that has arrived on the listener for other nodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FromPeer;
+
+/// Whether a request for a route below [`PREFIX`] comes from another node. Nodes of release 0.1.0 use
+/// two of these routes at the HTTP address, so that is accepted until all of them are upgraded.
+pub(super) fn is_from_node(api: &Api, route: &str, parts: &Parts) -> bool {
+    parts.extensions.get::<FromPeer>().is_some()
+        || parts.method.is_safe()
+            && [links::LOCAL, queues::LOCAL].contains(&route)
+            && api.cluster.catalog().version() == 0
+}
+
 /// What the other nodes ask, as routes that their gRPC services can be added to.
 pub(super) fn routes(api: Router) -> Routes {
     let others = async move |mut request: Request| {
@@ -300,6 +314,7 @@ pub(super) fn routes(api: Router) -> Routes {
         };
         let caller = Caller { is_encrypted: is_trusted, is_node: is_trusted, ..Caller::plain(address) };
         request.extensions_mut().insert(ConnectInfo(caller));
+        request.extensions_mut().insert(FromPeer);
         api.oneshot(request).await.into_response()
     };
     Router::new().fallback(others).into()

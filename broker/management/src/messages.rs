@@ -1,22 +1,26 @@
 //! Publishes messages and fetches them from queues over HTTP.
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
+use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::BytesMut;
 use serde_json::{Map, Value, json};
 use warren_amqp::{Properties, PropertiesBuilder, ShortStr};
 use warren_broker::arguments::{from_wire, to_wire};
+use warren_broker::delivery;
 use warren_broker::firehose::Traced;
-use warren_broker::local_channel::{Gone, Got, LocalChannel};
-use warren_broker::operations::{Destinations, OperationError, Operations, Publisher, Publishing, Routes};
+use warren_broker::local_channel::{Gone, Got, LocalChannel, Outcome};
+use warren_broker::local_publish::{self, Publish, PublishError, Published};
+use warren_broker::operations::{OperationError, Operations, Routes};
 use warren_broker::tally::Tally;
 use warren_membership::catalog::{Refusal, Verb};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId};
 
 use super::access::{User, refusal};
+use super::audit::Entry;
 use super::exchanges::name_of;
 use super::fields::{Body, Field, Kind, may, must};
 use super::json::{arguments, shown};
@@ -32,10 +36,10 @@ pub(super) const PUBLISH: &[Field] = &[
 
 /// Fields of the body that fetches messages.
 pub(super) const GET: &[Field] = &[
-    must("count", Kind::Number, "so many at most"),
+    must("count", Kind::Number, "the maximum number of messages"),
     must("ackmode", Kind::Text, "ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false"),
-    must("encoding", Kind::Text, "auto: as text where it is; or base64"),
-    may("truncate", Kind::Number, "so many octets of each body at most"),
+    must("encoding", Kind::Text, "auto (text if it is valid UTF-8) or base64"),
+    may("truncate", Kind::Number, "the maximum number of bytes of each body"),
 ];
 
 /// Limits on how many messages one request fetches, and on the bytes of their bodies.
@@ -49,48 +53,24 @@ pub(super) async fn publish(
     bytes: Bytes,
 ) -> Result<Json<Value>, ApiError> {
     let body = Body::read(&bytes, PUBLISH)?;
-    user.enter(&api.cluster.catalog(), &vhost)?;
     let properties = properties(&body.object("properties"))?.encode();
     let payload = payload(&body)?;
     let short =
         |text: &str| ShortStr::try_from(text.to_owned()).map_err(|_| ApiError::bad_request("a name is too long"));
     let (exchange, routing_key) = (short(name_of(&path))?, short(body.text_or_empty("routing_key"))?);
-    let access = user.access(&vhost);
-    let mut routes = Routes::new(api.cluster.routing(), api.cluster.exchange_tallies());
-    let publishing =
-        Publishing { exchange: &exchange, routing_key: &routing_key, properties, reply_to: None, from_site: false };
-    let found = Publisher::default().route(&mut routes, &*api.cluster, &access, publishing).map_err(refused)?;
-    routes.tell();
-    let Destinations { queues, replies, properties } = found;
-    let message =
-        Message { exchange: exchange.into_bytes(), routing_key: routing_key.into_bytes(), properties, body: payload };
-    let routed = !queues.is_empty() || !replies.is_empty();
-    let names = || {
-        let catalog = api.cluster.catalog();
-        queues.iter().filter_map(|queue| Some(catalog.queue(*queue)?.name.clone())).collect::<Vec<_>>()
-    };
-    let copy = traced(&api, &user, &vhost).and_then(|traced| traced.published(1, &message, &names()));
-    api.cluster.direct().send(replies.into_iter().map(|address| (address, message.clone())).collect());
-    let mut channel = LocalChannel::open(api.cluster.clone());
-    if let Some(copy) = copy {
-        let queues = routes.of_copy(&vhost, &copy);
-        in_time(channel.publish(&queues, copy)).await?;
-    }
-    let is_taken = in_time(channel.publish(&queues, message)).await?;
-    let count = |it_is: bool| u64::from(it_is);
-    api.cluster.tallies().take(&mut Tally {
-        published: 1,
-        to_confirm: 1,
-        routed: queues.len() as u64,
-        confirmed: count(is_taken),
-        nacked: count(!is_taken),
-        returned: count(!routed),
-        ..Tally::default()
-    });
-    if !is_taken {
-        return Err(ApiError::unavailable("a queue has refused the message: it is full, or was deleted"));
+    let Published { routed, outcome } =
+        send(&api, &user, &vhost, Publish { exchange, routing_key, properties, body: payload }).await?;
+    if outcome != Outcome::Kept {
+        return Err(ApiError::unavailable("a queue rejected the message: it is full or was deleted"));
     }
     Ok(Json(json!({ "routed": routed })))
+}
+
+/// Publishes a message as the user. Every route that publishes goes through here.
+pub(super) async fn send(api: &Api, user: &User, vhost: &str, publish: Publish) -> Result<Published, ApiError> {
+    let (access, limits) = (user.access(vhost), api.cluster.message_limits());
+    let published = local_publish::publish(api.cluster.clone(), &access, limits, traced(api, user, vhost), publish);
+    in_time(published).await?.map_err(refused)
 }
 
 /// What the firehose's copies of messages say about their sender; `None` if this virtual host is
@@ -105,7 +85,11 @@ fn traced(api: &Api, user: &User, vhost: &str) -> Option<Traced> {
 }
 
 /// The error that an AMQP client would get, with its code.
-pub(super) fn refused(error: OperationError) -> ApiError {
+pub(super) fn refused(error: PublishError) -> ApiError {
+    let error = match error {
+        PublishError::Refused(error) => error,
+        PublishError::Blocked(blocked) => return blocked.into(),
+    };
     let reason = error.to_string();
     match error {
         OperationError::AccessRefused(_) => ApiError::bad_request(format!("403 ACCESS_REFUSED - {reason}")),
@@ -133,7 +117,7 @@ fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> 
     let text = |key: &str| match said.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if text.len() <= u8::MAX.into() => Ok(Some(Bytes::from(text.clone()))),
-        Some(Value::String(_)) => Err(ApiError::bad_request(format!("{key} is longer than 255 octets"))),
+        Some(Value::String(_)) => Err(ApiError::bad_request(format!("{key} is longer than 255 bytes"))),
         Some(_) => Err(ApiError::bad_request(format!("not_string: {key}"))),
     };
     let number = |key: &str| match said.get(key) {
@@ -150,7 +134,7 @@ fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> 
             let headers = arguments(headers).map_err(|null| ApiError::bad_request(null.to_string()))?;
             Some(to_wire(&headers))
         }
-        Some(_) => return Err(ApiError::bad_request("headers are to be an object")),
+        Some(_) => return Err(ApiError::bad_request("headers must be an object")),
     };
     Ok(PropertiesBuilder {
         content_type: text("content_type")?,
@@ -203,7 +187,6 @@ pub(super) fn gone(gone: Gone) -> ApiError {
 /// Finds a queue, and checks that the user may fetch messages from it.
 pub(super) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> Result<QueueId, ApiError> {
     let catalog = api.cluster.catalog();
-    user.enter(&catalog, vhost)?;
     if let Err(missing) = catalog.queue_named(vhost, name) {
         return Err(ApiError::not_found(format!("NOT_FOUND - {missing}")));
     }
@@ -220,6 +203,7 @@ pub(super) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> Result<Q
 
 pub(super) async fn get(
     user: User,
+    Extension(audit): Extension<Entry>,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
@@ -240,10 +224,11 @@ pub(super) async fn get(
     let (mut taken, mut shown, mut octets) = (Vec::<Offset>::new(), Vec::new(), 0);
     let mut tally = Tally::default();
     while shown.len() < count && octets < MOST_OCTETS {
-        let Some(got) = in_time(channel.get(queue)).await?.map_err(gone)? else {
+        let Some(mut got) = in_time(channel.get(queue)).await?.map_err(gone)? else {
             tally.got_nothing += 1;
             break;
         };
+        delivery::prepare(&mut got.message, got.count, &mut BytesMut::new());
         tally.delivered += 1;
         tally.got += 1;
         tally.redelivered += u64::from(got.redelivered);
@@ -261,6 +246,9 @@ pub(super) async fn get(
         Afterwards::Acked | Afterwards::Rejected => tally.acked = tally.got,
     }
     api.cluster.tallies().take(&mut tally);
+    if afterwards == Afterwards::Back || taken.is_empty() {
+        audit.set_read_only();
+    }
     let done = match afterwards {
         _ if taken.is_empty() => Ok(()),
         Afterwards::Back => in_time(channel.give_back(queue, taken)).await?,

@@ -4,9 +4,10 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
+use warren_broker::authorization::Tag;
 use warren_membership::catalog::Node;
 
-use super::access::{Administrator, Monitor, User};
+use super::access::User;
 use super::dialect::wants_objects;
 use super::fields::{Field, Kind, Query, may};
 use super::figures::{self, Figures};
@@ -47,6 +48,7 @@ fn view(api: &Api) -> ClusterView {
         raft_leader,
         outage,
         nodes,
+        unowned_links: Vec::new(),
     }
 }
 
@@ -112,11 +114,14 @@ pub(super) async fn list(
     list: Listing,
 ) -> Result<Response, ApiError> {
     if wants_objects(&headers) {
-        return Ok(axum::Json(view(&api)).into_response());
+        let unowned_links = {
+            let catalog = api.cluster.catalog();
+            let unowned = warren_links::unowned_across_vhosts(&catalog).filter(|key| user.sees(&catalog, &key.vhost));
+            unowned.map(|key| format!("{} '{}' in vhost '{}'", key.component, key.name, key.vhost)).collect()
+        };
+        return Ok(axum::Json(ClusterView { unowned_links, ..view(&api) }).into_response());
     }
-    if !user.is_monitor() {
-        return Err(super::access::refusal("Not monitor user"));
-    }
+    user.require(Tag::Monitoring)?;
     let mut rows = rows(&api, &user).await;
     if Query::parse(uri.query()).flag("links") {
         let told = ask_all(&api, &user.authorization, reach::LOCAL, reach::here(&api)).await;
@@ -146,7 +151,7 @@ async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> Result
 }
 
 pub(super) async fn one(
-    user: Monitor,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     uri: Uri,
@@ -210,7 +215,7 @@ async fn memory_in(api: &Api, user: &User, name: &str, relative: bool) -> Result
 }
 
 pub(super) async fn memory(
-    user: Monitor,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<axum::Json<Value>, ApiError> {
@@ -218,7 +223,7 @@ pub(super) async fn memory(
 }
 
 pub(super) async fn relative_memory(
-    user: Monitor,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<axum::Json<Value>, ApiError> {
@@ -226,7 +231,6 @@ pub(super) async fn relative_memory(
 }
 
 pub(super) async fn forget(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     uri: Uri,

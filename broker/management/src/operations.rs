@@ -8,11 +8,12 @@ use axum::Router;
 use axum::extract::{MatchedPath, Request};
 use axum::handler::Handler;
 use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use serde_json::{Map, Value, json};
 
+use super::access::{self, Rule, Scope};
 use super::fields::{Field, Kind};
 use super::{Api, ApiError};
 
@@ -21,7 +22,8 @@ use super::{Api, ApiError};
 struct Operation {
     method: &'static str,
     path: &'static str,
-    says: &'static str,
+    rule: Rule,
+    summary: &'static str,
     query: &'static [&'static [Field]],
     body: &'static [Field],
     /// The media type of the body.
@@ -40,59 +42,62 @@ impl Operations {
         Self { router: Router::new(), all: Vec::new() }
     }
 
-    fn on<H, T>(mut self, filter: MethodFilter, method: &'static str, path: &'static str, handler: H) -> Self
-    where
-        H: Handler<T, Api>,
-        T: 'static,
-    {
+    fn on<H: Handler<T, Api>, T: 'static>(
+        mut self,
+        (filter, method): (MethodFilter, &'static str),
+        path: &'static str,
+        rule: Rule,
+        summary: &'static str,
+        handler: H,
+    ) -> Self {
         self.router = self.router.route(path, on(filter, handler));
-        self.all.push(Operation { method, path, says: "", query: &[], body: &[], media: "application/json" });
+        self.all.push(Operation { method, path, rule, summary, query: &[], body: &[], media: "application/json" });
         self
     }
 
     pub(super) fn get<H: Handler<T, Api>, T: 'static>(
         self,
         path: &'static str,
-        says: &'static str,
+        rule: Rule,
+        summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on(MethodFilter::GET, "get", path, handler).says(says)
+        self.on((MethodFilter::GET, "get"), path, rule, summary, handler)
     }
 
     pub(super) fn put<H: Handler<T, Api>, T: 'static>(
         self,
         path: &'static str,
-        says: &'static str,
+        rule: Rule,
+        summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on(MethodFilter::PUT, "put", path, handler).says(says)
+        self.on((MethodFilter::PUT, "put"), path, rule, summary, handler)
     }
 
     pub(super) fn post<H: Handler<T, Api>, T: 'static>(
         self,
         path: &'static str,
-        says: &'static str,
+        rule: Rule,
+        summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on(MethodFilter::POST, "post", path, handler).says(says)
+        self.on((MethodFilter::POST, "post"), path, rule, summary, handler)
     }
 
     pub(super) fn delete<H: Handler<T, Api>, T: 'static>(
         self,
         path: &'static str,
-        says: &'static str,
+        rule: Rule,
+        summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on(MethodFilter::DELETE, "delete", path, handler).says(says)
+        self.on((MethodFilter::DELETE, "delete"), path, rule, summary, handler)
     }
 
     fn last(mut self, change: impl FnOnce(&mut Operation)) -> Self {
         self.all.last_mut().map(change);
         self
-    }
-
-    fn says(self, says: &'static str) -> Self {
-        self.last(|operation| operation.says = says)
     }
 
     /// Declares the operation's query parameters.
@@ -110,15 +115,52 @@ impl Operations {
         self.last(|operation| (operation.body, operation.media) = (form, "application/x-www-form-urlencoded"))
     }
 
-    /// Returns the router, the methods of each path, the OpenAPI document, and a page that
+    /// Returns the router, in which every handler is behind its rule, the methods of each path, the OpenAPI document, and a page that
     /// describes the API.
-    pub(super) fn done(self) -> (Router<Api>, Arc<Allowed>, Value, String) {
+    pub(super) fn done(self, api: &Api) -> (Router<Api>, Arc<Allowed>, Value, String) {
         let mut allowed = Allowed::default();
         for operation in &self.all {
             allowed.0.entry(operation.path).or_default().push(operation.method);
         }
         let (document, page) = (document(&self.all), page(&self.all));
-        (self.router, Arc::new(allowed), document, page)
+        let rules: Arc<Rules> = Arc::new(self.all.iter().map(|it| ((it.path, it.method), it.rule)).collect());
+        let api = api.clone();
+        let guard = from_fn(move |request, next| guarded(api.clone(), Arc::clone(&rules), request, next));
+        (self.router.route_layer(guard), Arc::new(allowed), document, page)
+    }
+}
+
+/// The rule of each path and method.
+type Rules = BTreeMap<(&'static str, &'static str), Rule>;
+
+/// Passes a request to its handler through its rule. A request without a rule never reaches one.
+async fn guarded(api: Api, rules: Arc<Rules>, request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map(|path| path.as_str().to_owned()).unwrap_or_default();
+    let method = match *request.method() {
+        Method::GET | Method::HEAD => "get",
+        Method::PUT => "put",
+        Method::POST => "post",
+        Method::DELETE => "delete",
+        _ => "",
+    };
+    match rules.get(&(route.as_str(), method)).copied() {
+        Some(rule) => access::guard(api, &route, rule, request, next).await,
+        None => StatusCode::METHOD_NOT_ALLOWED.into_response(),
+    }
+}
+
+/// The tag that a route requires, for its description.
+fn tag_of(rule: Rule) -> &'static str {
+    rule.tag.and_then(|tag| tag.granted_by().first()).unwrap_or(&"none")
+}
+
+/// The same for its scope.
+const fn scope_of(rule: Rule) -> &'static str {
+    match rule.scope {
+        Scope::Cluster => "cluster",
+        Scope::Vhosts(_) | Scope::NewInVhost => "vhost",
+        Scope::Metrics => "metrics",
+        Scope::Peers => "nodes",
     }
 }
 
@@ -170,13 +212,14 @@ pub(super) async fn nowhere(uri: axum::http::Uri) -> ApiError {
 
 /// The page that describes the API in a browser.
 fn page(all: &[Operation]) -> String {
-    let rows = all.iter().map(|Operation { method, path, says, .. }| {
-        format!("<tr><td>{}<td><code>{path}</code><td>{says}\n", method.to_ascii_uppercase())
+    let rows = all.iter().map(|Operation { method, path, rule, summary, .. }| {
+        let (method, tag, scope) = (method.to_ascii_uppercase(), tag_of(*rule), scope_of(*rule));
+        format!("<tr><td>{method}<td><code>{path}</code><td>{tag}<td>{scope}<td>{summary}\n")
     });
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>Warren's HTTP API</title>\n\
          <h1>Warren's HTTP API</h1>\n<p>For programs: <a href=\"openapi.json\">openapi.json</a>\n\
-         <table>\n<tr><th>Method<th>Path<th>What it is\n{}</table>\n</html>\n",
+         <table>\n<tr><th>Method<th>Path<th>Required tag<th>Scope<th>Description\n{}</table>\n</html>\n",
         rows.collect::<String>()
     )
 }
@@ -194,7 +237,7 @@ fn document(all: &[Operation]) -> Value {
         "info": {
             "title": "Warren",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The management API: that of RabbitMQ, and what only Warren has.",
+            "description": "RabbitMQ's management API, with Warren's extensions.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,
@@ -205,12 +248,12 @@ fn document(all: &[Operation]) -> Value {
                 "type": "object",
                 "required": ["error", "reason"],
                 "properties": {
-                    "error": {"type": "string", "description": "one word for programs"},
-                    "reason": {"type": "string", "description": "a sentence for people"},
+                    "error": {"type": "string", "description": "a machine-readable error code"},
+                    "reason": {"type": "string", "description": "a human-readable explanation"},
                 },
             }},
             "responses": {"Error": {
-                "description": "Why it was not done",
+                "description": "The request failed",
                 "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
             }},
         },
@@ -231,13 +274,15 @@ fn described(operation: &Operation) -> Value {
     });
     let parameters: Vec<Value> = in_path.chain(in_query).collect();
     let mut described = json!({
-        "summary": operation.says,
+        "summary": operation.summary,
+        "x-required-tag": tag_of(operation.rule),
+        "x-scope": scope_of(operation.rule),
         "operationId": format!("{}{}", operation.method, operation.path.replace(['/', '{', '}', '-'], "_")),
         "parameters": parameters,
         "responses": {
-            "2XX": {"description": "Done, or what was asked for"},
+            "2XX": {"description": "Success"},
             "4XX": {"$ref": "#/components/responses/Error"},
-            "503": {"description": "Nobody can do it now, or a check has failed"},
+            "503": {"description": "The cluster is unavailable, or a health check failed"},
         },
     });
     if !operation.body.is_empty() {
@@ -263,5 +308,28 @@ fn schema(kind: Kind) -> Value {
         Kind::List => json!({"type": "array", "items": {"type": "string"}}),
         Kind::Texts => json!({"type": ["array", "string"], "items": {"type": "string"}}),
         Kind::Any => json!({}),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_broker::authorization::{Action, Tag};
+
+    use super::*;
+
+    #[test]
+    fn rules_fit_their_paths() {
+        for Operation { method, path, rule, .. } in crate::routes::table().all {
+            let is_administrators = rule.tag == Some(Tag::Administrator);
+            assert_eq!(rule.scope == Scope::Peers, path.starts_with(crate::local::PREFIX), "{method} {path}");
+            if access::vhost_parameter(path).is_some() {
+                assert!(rule.scope != Scope::Cluster || is_administrators, "{method} {path} ignores its vhost");
+            } else {
+                assert_ne!(rule.scope, Scope::NewInVhost, "{method} {path} names no vhost");
+            }
+            if method != "get" {
+                assert_ne!(rule.scope, Scope::Vhosts(Action::Observe), "monitoring must not widen {method} {path}");
+            }
+        }
     }
 }

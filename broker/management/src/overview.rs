@@ -19,7 +19,7 @@ use super::history::{self, Samples, Span};
 use super::listing::Listing;
 use super::local::ask_all;
 use super::model::{LocalQueue, QueueStats, Resources};
-use super::{Api, ApiError, Numbers, exchanges, parameters, queues};
+use super::{Api, ApiError, Numbers, clients, exchanges, parameters, queues};
 
 /// The path at which a node reports on itself.
 pub(super) const LOCAL: &str = "/api/local/node";
@@ -50,7 +50,7 @@ pub(super) struct NodeReport {
     pub(super) ended: Vec<(Process, Samples)>,
 }
 
-pub(super) async fn local(_: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Json<NodeReport>, ApiError> {
+pub(super) async fn local(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<NodeReport>, ApiError> {
     let span = Span::of(&Query::parse(uri.query()), "samples")?;
     Ok(Json(here(&api, span).await))
 }
@@ -112,7 +112,9 @@ pub(super) fn exchange_types() -> Value {
 /// `GET /api/overview`.
 pub(super) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
-    let (lengths_span, rates_span) = (Span::of(&query, "lengths")?, Span::of(&query, "msg_rates")?);
+    let spans = (Span::of(&query, "lengths")?, Span::of(&query, "msg_rates")?);
+    // Nodes keep samples for the whole cluster only.
+    let (lengths_span, rates_span) = if user.is_monitor() { spans } else { (None, None) };
     let told = everywhere(&api, &user, lengths_span.or(rates_span)).await;
     let (mut sum, mut open) = (Figures::default(), [0; 3]);
     for report in told.values().flatten() {
@@ -121,6 +123,14 @@ pub(super) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
     }
     let mut message_stats = Value::Object(sum.shown(&figures::messages()));
     let mut queue_totals = lengths(sum.of("messages_ready"), sum.of("messages_unacknowledged"));
+    if !user.is_monitor() {
+        let seen = per_vhost(&api, &user).await.into_values().fold(OfQueues::default(), OfQueues::plus);
+        let mut stats = Figures::default().shown(&figures::messages());
+        stats.extend(seen.message_stats().as_object().cloned().unwrap_or_default());
+        let (connections, channels) = clients::count(&api, &user).await;
+        (message_stats, queue_totals) = (stats.into(), lengths(seen.lengths[0], seen.lengths[1]));
+        open = [connections, channels, seen.consumers];
+    }
     if let Some(span) = lengths_span {
         let samples = sampled(&told, span);
         history::detail(&mut queue_totals["messages_ready_details"], &samples, 0);
@@ -208,43 +218,40 @@ fn lengths(ready: (u64, f64), unacked: (u64, f64)) -> Value {
     counted(lengths, |_| vec![ready.1 + unacked.1, ready.1, unacked.1])
 }
 
-/// What is summed up of a vhost's queues.
+/// The sums of a virtual host's queues.
 #[derive(Clone, Copy, Debug, Default)]
 struct OfQueues {
     /// Ready and unacknowledged messages, and how fast these numbers change.
     lengths: [(u64, f64); 2],
-    /// Deliveries, those without acknowledgements, messages fetched, redelivered and acknowledged.
-    counts: [(u64, f64); 5],
+    /// Messages published, delivered, delivered without acknowledgement, fetched, redelivered and acknowledged.
+    counts: [(u64, f64); 6],
+    consumers: u64,
 }
 
 impl OfQueues {
-    fn add(&mut self, queue: &LocalQueue) {
+    /// One queue. Publishes are counted at exchanges.
+    fn of(queue: &LocalQueue) -> Self {
         let QueueStats { delivered, delivered_no_ack, got, redelivered, acked, .. } = &queue.stats;
-        let counts = [delivered, delivered_no_ack, got, redelivered, acked].map(|it| (it.count, it.rate));
-        let lengths = [(queue.ready, queue.growth[0]), (queue.unacked, queue.growth[1])];
-        let sums = self.lengths.iter_mut().chain(&mut self.counts);
-        sums.zip(lengths.into_iter().chain(counts)).for_each(|(sum, it)| *sum = (sum.0 + it.0, sum.1 + it.1));
-    }
-}
-
-/// Numbers and rates of messages in each vhost.
-pub(super) async fn vhosts(api: &Api, user: &User) -> BTreeMap<String, Map<String, Value>> {
-    let led = queues::ask_led(api, &user.authorization, None).await;
-    let mut sums = BTreeMap::<String, OfQueues>::new();
-    {
-        let catalog = api.cluster.catalog();
-        for (id, local) in led.values().flatten().flatten() {
-            let Some(queue) = catalog.queue(QueueId(*id)) else { continue };
-            sums.entry(queue.vhost.clone()).or_default().add(local);
+        let [delivered, no_ack, got, redelivered, acked] =
+            [delivered, delivered_no_ack, got, redelivered, acked].map(|it| (it.count, it.rate));
+        Self {
+            lengths: [(queue.ready, queue.growth[0]), (queue.unacked, queue.growth[1])],
+            counts: [(0, 0.0), delivered, no_ack, got, redelivered, acked],
+            consumers: queue.consumers.into(),
         }
     }
-    let published = exchanges::published(api, user).await;
-    let names: Vec<String> = api.cluster.catalog().vhosts().map(|(name, _)| name.to_owned()).collect();
-    let row = |vhost: String| {
-        let OfQueues { lengths: [ready, unacked], counts } = sums.get(&vhost).copied().unwrap_or_default();
-        let [delivered, no_ack, got, redelivered, acked] = counts;
+
+    fn plus(mut self, other: Self) -> Self {
+        let sums = self.lengths.iter_mut().chain(&mut self.counts);
+        sums.zip(other.lengths.into_iter().chain(other.counts))
+            .for_each(|(sum, it)| *sum = (sum.0 + it.0, sum.1 + it.1));
+        Self { consumers: self.consumers + other.consumers, ..self }
+    }
+
+    fn message_stats(&self) -> Value {
+        let [published, delivered, no_ack, got, redelivered, acked] = self.counts;
         let stats = [
-            ("publish", published.get(&vhost).copied().unwrap_or_default()),
+            ("publish", published),
             ("deliver", delivered),
             ("deliver_no_ack", no_ack),
             ("get", got),
@@ -252,9 +259,35 @@ pub(super) async fn vhosts(api: &Api, user: &User) -> BTreeMap<String, Map<Strin
             ("redeliver", redelivered),
             ("ack", acked),
         ];
-        let mut row = lengths(ready, unacked);
-        row["message_stats"] = counted(stats.map(|(name, it)| (name, it.0)), |_| stats.map(|(_, it)| it.1).to_vec());
+        counted(stats.map(|(name, it)| (name, it.0)), |_| stats.map(|(_, it)| it.1).to_vec())
+    }
+}
+
+/// The sums of each virtual host that the user may see.
+async fn per_vhost(api: &Api, user: &User) -> BTreeMap<String, OfQueues> {
+    let led = queues::ask_led(api, &user.authorization, None).await;
+    let published = exchanges::published(api, user).await;
+    let catalog = api.cluster.catalog();
+    let mut sums = BTreeMap::new();
+    for (vhost, _) in catalog.vhosts().filter(|(name, _)| user.sees(&catalog, name)) {
+        let mut sum = OfQueues::default();
+        sum.counts[0] = published.get(vhost).copied().unwrap_or_default();
+        sums.insert(vhost.to_owned(), sum);
+    }
+    for (id, local) in led.values().flatten().flatten() {
+        if let Some(sum) = catalog.queue(QueueId(*id)).and_then(|queue| sums.get_mut(&queue.vhost)) {
+            *sum = sum.plus(OfQueues::of(local));
+        }
+    }
+    sums
+}
+
+/// Numbers and rates of messages in each virtual host that the user may see.
+pub(super) async fn vhosts(api: &Api, user: &User) -> BTreeMap<String, Map<String, Value>> {
+    let row = |(vhost, sum): (String, OfQueues)| {
+        let mut row = lengths(sum.lengths[0], sum.lengths[1]);
+        row["message_stats"] = sum.message_stats();
         (vhost, if let Value::Object(row) = row { row } else { Map::new() })
     };
-    names.into_iter().map(row).collect()
+    per_vhost(api, user).await.into_iter().map(row).collect()
 }

@@ -8,10 +8,12 @@ use axum::extract::{Path, State as Shared};
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
+use warren_broker::authorization::Tag;
+use warren_broker::owned::Owned;
 use warren_broker::{standby, vhosts};
 use warren_membership::catalog::{Command, ParameterKey, State};
 
-use super::access::{Administrator, Policymaker, User};
+use super::access::User;
 use super::fields::{Body, Field, Kind, must};
 use super::listing::Listing;
 use super::{Api, ApiError, limits, policies};
@@ -35,13 +37,17 @@ fn row(component: &str, vhost: &str, name: &str, value: &Value) -> Value {
 }
 
 /// The parameters that RabbitMQ shows. Limits and operators' policies are among them, other
-/// policies are not.
+/// policies are not. Those of links have the additional field `owner`.
 pub(super) fn all(catalog: &State) -> Vec<Value> {
     let hidden = [GLOBAL, standby::COMPONENT, vhosts::COMPONENT, policies::COMPONENT, policies::OPERATORS];
     let kept = catalog.parameters().iter().filter(|(key, _)| !hidden.contains(&key.component.as_str()));
-    let parsed = kept.map(|(key, value)| {
-        // Only JSON is ever stored.
-        row(&key.component, &key.vhost, &key.name, &serde_json::from_str(value).unwrap_or_default())
+    let parsed = kept.map(|(key, stored)| {
+        let Owned { owner, value } = Owned::parse(stored);
+        let mut row = row(&key.component, &key.vhost, &key.name, &value);
+        if let Some(owner) = owner {
+            row["owner"] = json!(owner);
+        }
+        row
     });
     let limits = catalog.vhosts().map(|(name, vhost)| (name, limits::of_vhost(&vhost.limits)));
     let limits = limits.filter(|(_, limits)| !limits.is_empty());
@@ -59,96 +65,91 @@ pub(super) fn all(catalog: &State) -> Vec<Value> {
     rows
 }
 
-fn some(api: &Api, user: &User, component: Option<&str>, vhost: Option<&str>) -> Result<Vec<Value>, ApiError> {
+fn some(api: &Api, user: &User, component: Option<&str>, vhost: Option<&str>) -> Vec<Value> {
     let catalog = api.cluster.catalog();
-    if let Some(vhost) = vhost {
-        user.enter(&catalog, vhost)?;
-    }
     let is = |row: &Value, key: &str, wanted: Option<&str>| wanted.is_none_or(|wanted| row[key] == wanted);
     let rows = all(&catalog).into_iter().filter(|row| is(row, "component", component) && is(row, "vhost", vhost));
-    Ok(rows.filter(|row| user.sees(&catalog, row["vhost"].as_str().unwrap_or_default())).collect())
+    let mut rows: Vec<Value> =
+        rows.filter(|row| user.sees(&catalog, row["vhost"].as_str().unwrap_or_default())).collect();
+    // An owner's token may have scopes that name other virtual hosts. The status of links shows the name.
+    rows.iter_mut().filter_map(Value::as_object_mut).for_each(|row| drop(row.remove("owner")));
+    rows
 }
 
-pub(super) async fn list(user: Policymaker, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, None, None)?)
+pub(super) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    list.answer(some(&api, &user, None, None))
 }
 
 pub(super) async fn of_component(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path(component): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, Some(&component), None)?)
+    list.answer(some(&api, &user, Some(&component), None))
 }
 
 pub(super) async fn of_vhost(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((component, vhost)): Path<(String, String)>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, Some(&component), Some(&vhost))?)
+    list.answer(some(&api, &user, Some(&component), Some(&vhost)))
 }
 
 /// Path parameters: component, vhost, name.
 type Named = Path<(String, String, String)>;
 
 pub(super) async fn one(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((component, vhost, name)): Named,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    let found = some(&api, &user, Some(&component), Some(&vhost))?.into_iter().find(|row| row["name"] == name.as_str());
+    let found = some(&api, &user, Some(&component), Some(&vhost)).into_iter().find(|row| row["name"] == name.as_str());
     Ok(list.one(found.ok_or_else(|| ApiError::missing(format!("no parameter '{name}'")))?))
 }
 
 pub(super) async fn set(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((component, vhost, name)): Named,
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let value = Body::read(&bytes, PUT)?.any("value");
-    super::queues::change::enter_to_change(&api, &user, &vhost)?;
-    put(&api, &user.name, &component, vhost, name, value).await
-}
-
-/// Sets a parameter; returns status 201 if it is new.
-pub(super) async fn put(
-    api: &Api,
-    by: &str,
-    component: &str,
-    vhost: String,
-    name: String,
-    value: Value,
-) -> Result<StatusCode, ApiError> {
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
     if component == VHOST_LIMITS {
+        user.require(Tag::Administrator)?;
         let is_new = api.cluster.catalog().vhost(&vhost).is_ok_and(|vhost| limits::of_vhost(&vhost.limits).is_empty());
-        let wanted = value.as_object().ok_or_else(|| ApiError::bad_request("limits are to be an object"))?;
-        limits::limit(api, by, vhost, wanted).await?;
+        let wanted = value.as_object().ok_or_else(|| ApiError::bad_request("limits must be an object"))?;
+        limits::limit(&api, &user.name, vhost, wanted).await?;
         return Ok(status(is_new));
     }
-    if [policies::COMPONENT, policies::OPERATORS].contains(&component) {
+    if [policies::COMPONENT, policies::OPERATORS].contains(&component.as_str()) {
         return Err(ApiError::bad_request("policies may not be set using this method"));
     }
-    let key = ParameterKey { component: component.to_owned(), vhost, name };
+    let key = ParameterKey { component, vhost, name };
     let invalid = |reason: String| ApiError::bad_request(format!("Validation failed\n\n{reason}\n"));
     warren_links::check(api.cluster.cluster(), &key, &value).map_err(invalid)?;
-    let is_new = api.cluster.catalog().parameters().get(&key).is_none();
-    api.cluster.propose(by, Command::SetParameter { key, value: value.to_string() }).await?;
+    let (is_new, value) = {
+        let (catalog, owner) = (api.cluster.catalog(), user.principal());
+        let authorized = warren_links::authorize(&catalog, api.cluster.loopback_users(), owner, &key, &value);
+        // RabbitMQ reports this as a failed validation, too.
+        authorized.map_err(|refusal| invalid(refusal.to_string()))?;
+        (catalog.parameters().get(&key).is_none(), Owned { owner: Some(owner.clone()), value }.to_stored(&catalog))
+    };
+    api.cluster.propose(&user.name, Command::SetParameter { key, value }).await?;
     Ok(status(is_new))
 }
 
 pub(super) async fn clear(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((component, vhost, name)): Named,
 ) -> Result<StatusCode, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     if component == VHOST_LIMITS {
+        user.require(Tag::Administrator)?;
         let lifted = limits::PUT_VHOST.iter().map(|limit| (limit.name.to_owned(), (-1).into())).collect();
         return limits::limit(&api, &user.name, vhost, &lifted).await;
     }
@@ -157,6 +158,10 @@ pub(super) async fn clear(
         [GLOBAL, vhosts::COMPONENT, policies::COMPONENT, policies::OPERATORS].contains(&key.component.as_str());
     if is_own || api.cluster.catalog().parameters().get(&key).is_none() {
         return Err(ApiError::missing(format!("no parameter '{}'", key.name)));
+    }
+    // Other components hold an administrator's decisions, such as the drain of a site.
+    if !warren_links::COMPONENTS.contains(&key.component.as_str()) {
+        user.require(Tag::Administrator)?;
     }
     api.cluster.propose(&user.name, Command::ClearParameter { key }).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -187,13 +192,12 @@ pub(super) fn cluster_name(api: &Api) -> String {
     globals.get(CLUSTER_NAME).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-pub(super) async fn list_global(_: Policymaker, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(super) async fn list_global(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
     let globals = globals(&api.cluster.catalog(), api.cluster.cluster());
     list.answer(globals.into_iter().map(|(name, value)| json!({"name": name, "value": value})).collect())
 }
 
 pub(super) async fn one_global(
-    _: Policymaker,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     list: Listing,
@@ -204,7 +208,7 @@ pub(super) async fn one_global(
 }
 
 pub(super) async fn set_global(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     bytes: Bytes,
@@ -232,7 +236,7 @@ pub(super) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -
 }
 
 pub(super) async fn clear_global(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -247,15 +251,11 @@ pub(super) async fn clear_global(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn name(_: User, Shared(api): Shared<Api>, list: Listing) -> Response {
+pub(super) async fn name(Shared(api): Shared<Api>, list: Listing) -> Response {
     list.one(json!({"name": cluster_name(&api)}))
 }
 
-pub(super) async fn rename(
-    user: Administrator,
-    Shared(api): Shared<Api>,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(super) async fn rename(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<StatusCode, ApiError> {
     let body = Body::read(&bytes, RENAME)?;
     put_global(&api, &user.name, CLUSTER_NAME, &body.text_or_empty("name").into()).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -5,9 +5,9 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Value, json};
-use warren_membership::catalog::{Command, Pattern, Permissions, State, TopicPermissions, User};
+use warren_membership::catalog::{Command, Pattern, Permissions, State, TopicPermissions, User as CatalogUser};
 
-use super::access::Administrator;
+use super::access::User;
 use super::fields::{Body, Field, Kind, Query, may, must};
 use super::listing::Listing;
 use super::{Api, ApiError};
@@ -60,7 +60,7 @@ pub(super) fn all(catalog: &State, user: Option<&str>, vhost: Option<&str>) -> V
 
 /// All topic permissions, or only those of one user or in one virtual host.
 pub(super) fn all_topics(catalog: &State, user: Option<&str>, vhost: Option<&str>) -> Vec<Value> {
-    let of = |(name, user): (&str, &User)| {
+    let of = |(name, user): (&str, &CatalogUser)| {
         let vhosts = user.topics.iter().filter(|(at, _)| vhost.is_none_or(|vhost| vhost == *at));
         let rows = vhosts.flat_map(|(at, exchanges)| exchanges.iter().map(move |(exchange, may)| (at, exchange, may)));
         rows.map(|(at, exchange, may)| topic_row(at, name, exchange, may)).collect::<Vec<_>>()
@@ -78,12 +78,11 @@ fn known(catalog: &State, user: Option<&str>, vhost: Option<&str>) -> Result<(),
         .map_err(|refusal| ApiError::missing(refusal.to_string()))
 }
 
-pub(super) async fn list(_: Administrator, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(super) async fn list(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
     list.answer(all(&api.cluster.catalog(), None, None))
 }
 
 pub(super) async fn of_vhost(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
     list: Listing,
@@ -93,7 +92,6 @@ pub(super) async fn of_vhost(
 }
 
 pub(super) async fn of_user(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(user): Path<String>,
     list: Listing,
@@ -103,7 +101,6 @@ pub(super) async fn of_user(
 }
 
 pub(super) async fn one(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
     list: Listing,
@@ -122,7 +119,7 @@ fn both(catalog: &State, user: &str, vhost: &str) -> Result<(), ApiError> {
 }
 
 pub(super) async fn permit(
-    by: Administrator,
+    by: User,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
     bytes: Bytes,
@@ -138,7 +135,7 @@ pub(super) async fn permit(
 }
 
 pub(super) async fn forbid(
-    by: Administrator,
+    by: User,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
 ) -> Result<StatusCode, ApiError> {
@@ -149,12 +146,11 @@ pub(super) async fn forbid(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn topics(_: Administrator, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(super) async fn topics(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
     list.answer(all_topics(&api.cluster.catalog(), None, None))
 }
 
 pub(super) async fn topics_of_vhost(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
     list: Listing,
@@ -164,7 +160,6 @@ pub(super) async fn topics_of_vhost(
 }
 
 pub(super) async fn topics_of_user(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(user): Path<String>,
     list: Listing,
@@ -180,7 +175,6 @@ fn topics_of(api: &Api, user: &str, vhost: &str) -> Result<Vec<Value>, ApiError>
 }
 
 pub(super) async fn topics_between(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
     list: Listing,
@@ -190,7 +184,6 @@ pub(super) async fn topics_between(
 
 /// Ignores the exchange's name and returns the whole list, as RabbitMQ does.
 pub(super) async fn topics_at(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path((vhost, user, _)): Path<(String, String, String)>,
     list: Listing,
@@ -199,7 +192,7 @@ pub(super) async fn topics_at(
 }
 
 pub(super) async fn permit_topics(
-    by: Administrator,
+    by: User,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
     bytes: Bytes,
@@ -235,7 +228,7 @@ async fn clear(
 }
 
 pub(super) async fn forbid_topics(
-    by: Administrator,
+    by: User,
     Shared(api): Shared<Api>,
     Path((vhost, user)): Pair,
     uri: Uri,
@@ -245,7 +238,7 @@ pub(super) async fn forbid_topics(
 }
 
 pub(super) async fn forbid_topics_at(
-    by: Administrator,
+    by: User,
     Shared(api): Shared<Api>,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {

@@ -14,11 +14,10 @@ use warren_broker::ports::ProposalError;
 use warren_membership::catalog::{Command, ParameterKey, Queue, Refusal, State};
 use warren_policy::Policy;
 
-use super::access::{Administrator, Policymaker, User};
+use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};
 use super::listing::Listing;
 use super::model::PolicyDiff;
-use super::queues::change::enter_to_change;
 use super::{Api, ApiError, policy, policy_file};
 
 /// The component of the parameters that hold policies as they were written.
@@ -142,17 +141,14 @@ pub(super) fn rows(catalog: &State, operators: bool) -> Vec<Value> {
     policies.into_iter().map(row).collect()
 }
 
-fn some(api: &Api, user: &User, operators: bool, vhost: Option<&str>) -> Result<Vec<Value>, ApiError> {
+fn some(api: &Api, user: &User, operators: bool, vhost: Option<&str>) -> Vec<Value> {
     let catalog = api.cluster.catalog();
-    if let Some(vhost) = vhost {
-        user.enter(&catalog, vhost)?;
-    }
     let rows = rows(&catalog, operators).into_iter().filter(|row| vhost.is_none_or(|vhost| row["vhost"] == vhost));
-    Ok(rows.filter(|row| user.sees(&catalog, row["vhost"].as_str().unwrap_or_default())).collect())
+    rows.filter(|row| user.sees(&catalog, row["vhost"].as_str().unwrap_or_default())).collect()
 }
 
 pub(super) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, false, None)?)
+    list.answer(some(&api, &user, false, None))
 }
 
 pub(super) async fn of_vhost(
@@ -161,11 +157,11 @@ pub(super) async fn of_vhost(
     Path(vhost): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, false, Some(&vhost))?)
+    list.answer(some(&api, &user, false, Some(&vhost)))
 }
 
 pub(super) async fn operators(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, true, None)?)
+    list.answer(some(&api, &user, true, None))
 }
 
 pub(super) async fn operators_of_vhost(
@@ -174,18 +170,18 @@ pub(super) async fn operators_of_vhost(
     Path(vhost): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    list.answer(some(&api, &user, true, Some(&vhost))?)
+    list.answer(some(&api, &user, true, Some(&vhost)))
 }
 
 fn named(api: &Api, user: &User, operators: bool, vhost: &str, name: &str) -> Result<Value, ApiError> {
-    let found = some(api, user, operators, Some(vhost))?.into_iter().find(|row| row["name"] == name);
+    let found = some(api, user, operators, Some(vhost)).into_iter().find(|row| row["name"] == name);
     found.ok_or_else(|| ApiError::missing(format!("no policy '{name}' in vhost '{vhost}'")))
 }
 
 type Named = Path<(String, String)>;
 
 pub(super) async fn one(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
     list: Listing,
@@ -194,7 +190,7 @@ pub(super) async fn one(
 }
 
 pub(super) async fn one_operators(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
     list: Listing,
@@ -203,22 +199,20 @@ pub(super) async fn one_operators(
 }
 
 pub(super) async fn put(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    enter_to_change(&api, &user, &vhost)?;
     set(&api, &user.name, vhost, name, false, &Body::read(&bytes, PUT)?).await
 }
 
 pub(super) async fn put_operators(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    enter_to_change(&api, &user, &vhost)?;
     set(&api, &user.name, vhost, name, true, &Body::read(&bytes, PUT)?).await
 }
 
@@ -339,15 +333,12 @@ fn difference(
     bytes: &[u8],
 ) -> Result<Json<PolicyDiff>, ApiError> {
     let catalog = api.cluster.catalog();
-    user.enter(&catalog, vhost)?;
     let is = |other: &Policy| (other.vhost.as_str(), other.name.as_str(), other.operator) == (vhost, name, operator);
     let mut policies: Vec<Policy> = catalog.policies().iter().filter(|other| !is(other)).cloned().collect();
     if !bytes.is_empty() {
         policies.push(read(vhost, name, operator, &Body::read(bytes, PUT)?)?.0);
     }
-    let mut diff = policy_file::difference(&catalog, policies);
-    diff.queues.retain(|queue| user.sees(&catalog, &queue.vhost));
-    Ok(Json(diff))
+    Ok(Json(policy_file::difference(&catalog, user, policies)))
 }
 
 async fn remove(api: &Api, by: &str, vhost: &str, name: &str, operator: bool) -> Result<StatusCode, ApiError> {
@@ -367,19 +358,17 @@ async fn remove(api: &Api, by: &str, vhost: &str, name: &str, operator: bool) ->
 }
 
 pub(super) async fn delete(
-    user: Policymaker,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
 ) -> Result<StatusCode, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     remove(&api, &user.name, &vhost, &name, false).await
 }
 
 pub(super) async fn delete_operators(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
 ) -> Result<StatusCode, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     remove(&api, &user.name, &vhost, &name, true).await
 }

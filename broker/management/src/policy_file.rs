@@ -14,7 +14,7 @@ use warren_membership::catalog::{Command, Node, State};
 use warren_policy::{Group, Leaders, Link, Mode, Policy, Prepared, QueueType, Synchronization};
 use warren_replication::types::Durability;
 
-use super::access::{Administrator, User};
+use super::access::User;
 use super::dialect::wants_objects;
 use super::listing::Listing;
 use super::model::{
@@ -37,7 +37,8 @@ pub(super) async fn list(
     }
     let catalog = api.0.cluster.catalog();
     let policies = catalog.policies();
-    let view = PoliciesView { revision: policies.revision(), policies: policies.iter().map(row).collect() };
+    let seen = policies.iter().filter(|policy| user.sees(&catalog, &policy.vhost));
+    let view = PoliciesView { revision: policies.revision(), policies: seen.map(row).collect() };
     Ok(Json(view).into_response())
 }
 
@@ -172,23 +173,25 @@ pub(super) async fn is_primary(
 }
 
 /// What a policy file would change if it were applied.
-pub(super) async fn diff(_: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<PolicyDiff>, ApiError> {
+pub(super) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<PolicyDiff>, ApiError> {
     let PolicyText { file, text } = super::body(&body)?;
     let wanted = parse(&file, text)?;
-    Ok(Json(difference(&api.cluster.catalog(), wanted)))
+    Ok(Json(difference(&api.cluster.catalog(), &user, wanted)))
 }
 
-/// What would change if these were all policies.
-pub(super) fn difference(catalog: &State, wanted: Vec<Policy>) -> PolicyDiff {
+/// What would change if these were all policies, in the virtual hosts that the user may see.
+pub(super) fn difference(catalog: &State, user: &User, mut wanted: Vec<Policy>) -> PolicyDiff {
+    wanted.retain(|policy| user.sees(catalog, &policy.vhost));
+    let current = || catalog.policies().iter().filter(|policy| user.sees(catalog, &policy.vhost));
     let said = |policy: &Policy| format!("{} in vhost {}", policy.name, policy.vhost);
     let is = |one: &Policy, other: &Policy| (&one.name, &one.vhost) == (&other.name, &other.vhost);
     let mut diff = PolicyDiff::default();
-    for now in catalog.policies().iter().filter(|now| !wanted.iter().any(|policy| is(now, policy))) {
+    for now in current().filter(|now| !wanted.iter().any(|policy| is(now, policy))) {
         diff.removed.push(said(now));
         diff.policies.push(Change { of: said(now), now: lines(now), then: Vec::new() });
     }
     for policy in &wanted {
-        let now = catalog.policies().iter().find(|now| is(now, policy));
+        let now = current().find(|now| is(now, policy));
         match now {
             None => diff.added.push(said(policy)),
             Some(now) if now != policy => diff.changed.push(said(policy)),
@@ -198,7 +201,7 @@ pub(super) fn difference(catalog: &State, wanted: Vec<Policy>) -> PolicyDiff {
         diff.policies.push(Change { of: said(policy), now, then: lines(policy) });
     }
     let wanted = Policies::new(0, wanted);
-    for (_, queue) in catalog.queues() {
+    for (_, queue) in catalog.queues().filter(|(_, queue)| user.sees(catalog, &queue.vhost)) {
         let then = State::plan_under(&wanted, queue);
         if then != *queue.plan {
             diff.queues.push(PlanDiff {
@@ -213,11 +216,7 @@ pub(super) fn difference(catalog: &State, wanted: Vec<Policy>) -> PolicyDiff {
 }
 
 /// Makes another node the primary of a primary-backup policy.
-pub(super) async fn move_primary(
-    user: Administrator,
-    Shared(api): Shared<Api>,
-    body: Bytes,
-) -> Result<Json<()>, ApiError> {
+pub(super) async fn move_primary(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
     let MovePrimary { vhost, policy, node } = super::body(&body)?;
     let to = api.cluster.catalog().node_named(&node).map(Node::id);
     let to = to.ok_or_else(|| ApiError::not_found(format!("no node '{node}'")))?;
@@ -227,7 +226,7 @@ pub(super) async fn move_primary(
 }
 
 pub(super) async fn apply(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     body: Bytes,
 ) -> Result<Json<PoliciesApplied>, ApiError> {
@@ -250,11 +249,16 @@ pub(super) struct Which {
     queue: String,
 }
 
-pub(super) async fn explain(_: User, Shared(api): Shared<Api>, Query(which): Query<Which>) -> Json<Explanation> {
+pub(super) async fn explain(
+    user: User,
+    Shared(api): Shared<Api>,
+    Query(which): Query<Which>,
+) -> Result<Json<Explanation>, ApiError> {
     let catalog = api.cluster.catalog();
+    user.check(&catalog, &which.vhost)?;
     let found = catalog.queue_named(&which.vhost, &which.queue).ok();
     let Some((_, queue)) = found else {
-        return Json(policy::explain(catalog.policies(), &which.vhost, &which.queue, QueueType::default()));
+        return Ok(Json(policy::explain(catalog.policies(), &which.vhost, &which.queue, QueueType::default())));
     };
     let mut explanation = policy::explain_queue(catalog.policies(), queue);
     let names = |nodes: &mut dyn Iterator<Item = warren_replication::types::NodeId>| {
@@ -276,5 +280,5 @@ pub(super) async fn explain(_: User, Shared(api): Shared<Api>, Query(which): Que
         now.push_str("; ");
         now.push_str(&queues::says(&catalog, takeover));
     }
-    Json(explanation)
+    Ok(Json(explanation))
 }

@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 use warren_replication::types::NodeId;
 
 use super::Api;
-use super::access::User;
 
 /// The path at which a node tells how it reaches the others.
 pub(super) const LOCAL: &str = "/api/local/reach";
@@ -29,7 +28,7 @@ pub(super) struct Way {
     millis: Option<f64>,
 }
 
-pub(super) async fn local(_: User, Shared(api): Shared<Api>) -> Json<Vec<Way>> {
+pub(super) async fn local(Shared(api): Shared<Api>) -> Json<Vec<Way>> {
     Json(here(&api).await)
 }
 

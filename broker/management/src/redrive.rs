@@ -6,7 +6,7 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use warren_broker::redrive::{Redrive, Redriven, run};
-use warren_membership::catalog::{Refusal, Verb};
+use warren_membership::catalog::Refusal;
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may};
@@ -38,12 +38,11 @@ pub(super) async fn redrive(
     };
     let from = queue(&api, &user, &vhost, &name)?;
     let to = body.text("to").map(str::to_owned);
+    let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: PATIENCE };
+    redrive.check(&*api.cluster).map_err(refused)?;
     {
         let catalog = api.cluster.catalog();
-        let access = user.access(&vhost);
-        // As for a publish to any queue by its name.
-        access.check(&catalog, Verb::Write, &access.exchange("")).map_err(refused)?;
-        if let Some(to) = &to {
+        if let Some(to) = &redrive.to {
             let found = catalog.queue_named(&vhost, to);
             let (target, _) =
                 found.map_err(|missing: Refusal| ApiError::not_found(format!("NOT_FOUND - {missing}")))?;
@@ -52,7 +51,6 @@ pub(super) async fn redrive(
             }
         }
     }
-    let redrive = Redrive { vhost, from, to, most, patience: PATIENCE };
     let late =
         |_| ApiError::unavailable("a queue does not answer: it may have no leader now; what was not moved stays");
     let done = tokio::time::timeout(PATIENCE + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;

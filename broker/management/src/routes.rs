@@ -1,4 +1,4 @@
-//! All routes of the API.
+//! The route table of the API. Each route names its method, path, access rule, summary and handler.
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
@@ -8,14 +8,18 @@ use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{Html, Json, Response};
 use axum::routing::get;
 
+use super::access::{
+    ADMINISTRATOR, ANY_USER, DECLARE, GLOBAL_PARAMETERS, MANAGE, METRICS, MONITORING, OBSERVE, OPERATOR_POLICY, PEER,
+    PEER_ADMINISTRATOR, PEER_MONITORING, POLICYMAKER, PUBLIC, SET_OPERATOR_POLICY, SET_POLICY,
+};
 use super::fields::{Field, Kind, may};
 use super::listener::admit;
 use super::listing::{LIST, PAGES};
 use super::operations::{Allowed, Operations, nowhere};
 use super::{
-    Api, about, actions, audit, backup, bindings, clients, definitions, dialect, drills, exchanges, health, history,
-    leaders, limits, links, messages, metrics, nodes, overview, page, parameters, permissions, policies, policy_file,
-    queues, reach, redrive, scheduled, sessions, sites, standby, timeline, traces, unwell, users, vhosts,
+    Api, about, actions, backup, bindings, clients, definitions, dialect, drills, exchanges, health, history, leaders,
+    limits, links, messages, metrics, nodes, overview, page, parameters, permissions, policies, policy_file, queues,
+    reach, redrive, scheduled, sessions, sites, standby, timeline, traces, unwell, users, vhosts,
 };
 
 /// The longest accepted body: enough for definitions with some hundred thousand queues.
@@ -26,10 +30,14 @@ const FOR_A_QUEUE: &[Field] =
     &[may("vhost", Kind::Text, "the queue's virtual host"), may("queue", Kind::Text, "the queue's name")];
 const ACTION: &[Field] = &[may("action", Kind::Text, "sync, cancel_sync, elect or acknowledge")];
 
+/// All operations of the API.
+pub(super) fn table() -> Operations {
+    standby::routes(links(cluster(resources(clients_and_messages(people(checks(Operations::new())))))))
+}
+
 /// The router of the whole API.
 pub(super) fn router(api: Api) -> Router {
-    let operations = cluster(resources(clients_and_messages(people(checks(Operations::new())))));
-    let (router, allowed, document, page) = standby::routes(links(operations)).done();
+    let (router, allowed, document, page) = table().done(&api);
     router
         .route("/api", get(async || (StatusCode::MOVED_PERMANENTLY, [(header::LOCATION, "/api/index.html")])))
         .route("/api/index.html", get(async || Html(page)))
@@ -37,8 +45,6 @@ pub(super) fn router(api: Api) -> Router {
         .route("/", get(page::show))
         .merge(page::files())
         .fallback(nowhere)
-        .layer(from_fn_with_state(api.clone(), standby::guard))
-        .layer(from_fn_with_state(api.clone(), audit::log))
         .layer(from_fn_with_state(api.clone(), dialect::translate))
         .layer(from_fn(sessions::keep))
         // A route layer, because it needs to know which route matched.
@@ -92,254 +98,394 @@ pub(super) fn tidy(mut request: Request) -> Request {
 
 fn checks(operations: Operations) -> Operations {
     operations
-        .get("/health", "Whether the node serves clients", health::serving)
-        .get("/health/live", "Whether the process runs", health::live)
-        .get("/health/ready", "Whether the node has done what it can without the others", health::ready)
-        .get("/health/primary", "Whether clients of a virtual host are served here", policy_file::is_primary)
+        .get("/health", PUBLIC, "Whether the node serves clients", health::serving)
+        .get("/health/live", PUBLIC, "Liveness probe", health::live)
+        .get("/health/ready", PUBLIC, "Readiness probe", health::ready)
+        .get("/health/primary", PUBLIC, "Whether this node serves clients of a virtual host", policy_file::is_primary)
         .query(&[FOR_A_VHOST])
-        .get("/metrics", "Metrics, as Prometheus' text", metrics::show)
-        .get("/metrics/per-object", "RabbitMQ's metrics, a sample for each object", metrics::per_object)
-        .get("/metrics/detailed", "Some families of them", metrics::detailed)
+        .get("/metrics", METRICS, "Metrics in the Prometheus text format", metrics::show)
+        .get("/metrics/per-object", METRICS, "RabbitMQ's metrics, with a sample per object", metrics::per_object)
+        .get("/metrics/detailed", METRICS, "Selected families of RabbitMQ's per-object metrics", metrics::detailed)
         .query(&[metrics::rabbitmq::DETAILED])
-        .get("/api/health/checks/is-in-service", "Whether the node serves clients", health::in_service)
-        .get("/api/health/checks/ready-to-serve-clients", "Whether the node serves clients", health::in_service)
-        .get("/api/health/checks/alarms", "Whether no alarm is raised", health::alarms)
-        .get("/api/health/checks/local-alarms", "Whether this node has no alarm", health::local_alarms)
-        .get("/api/health/checks/virtual-hosts", "Whether all virtual hosts run here", health::virtual_hosts)
-        .get("/api/health/checks/port-listener/{port}", "Whether something listens there", health::port)
-        .get("/api/health/checks/protocol-listener/{protocol}", "Whether it is spoken here", health::protocol)
+        .get("/api/health/checks/is-in-service", ANY_USER, "Whether the node serves clients", health::in_service)
+        .get(
+            "/api/health/checks/ready-to-serve-clients",
+            ANY_USER,
+            "Whether the node serves clients",
+            health::in_service,
+        )
+        .get("/api/health/checks/alarms", ANY_USER, "Fails if any node has an alarm", health::alarms)
+        .get("/api/health/checks/local-alarms", ANY_USER, "Fails if this node has an alarm", health::local_alarms)
+        .get(
+            "/api/health/checks/virtual-hosts",
+            OBSERVE,
+            "Whether all virtual hosts are running",
+            health::virtual_hosts,
+        )
+        .get("/api/health/checks/port-listener/{port}", ANY_USER, "Whether the node listens on a port", health::port)
+        .get(
+            "/api/health/checks/protocol-listener/{protocol}",
+            ANY_USER,
+            "Whether the node has a listener for a protocol",
+            health::protocol,
+        )
         .get(
             "/api/health/checks/certificate-expiration/{within}/{unit}",
-            "Whether certificates last",
+            ANY_USER,
+            "Fails if a certificate expires within the period",
             health::certificates,
         )
         .get(
             "/api/health/checks/node-is-quorum-critical",
-            "Whether the others go on without this node",
+            OBSERVE,
+            "Fails if stopping this node would cause an outage",
             health::critical,
         )
-        .get("/api/health/checks/node-is-mirror-sync-critical", "The same", health::critical)
-        .get("/api/health/checks/below-node-connection-limit", "Whether there is room for clients", health::room)
-        .get("/api/health/checks/metadata-store/initialized", "Whether the node knows the catalog", health::in_service)
-        .get("/api/health/checks/metadata-store/initialized/with-data", "The same", health::in_service)
-        .get("/api/healthchecks/node", "An old check: alarms, and whether clients are served", health::old)
-        .get("/api/healthchecks/node/{node}", "The same", health::old_of)
-        .get("/api/aliveness-test/{vhost}", "Publishes a message and takes it out again", about::aliveness)
+        .get(
+            "/api/health/checks/node-is-mirror-sync-critical",
+            OBSERVE,
+            "Same as node-is-quorum-critical",
+            health::critical,
+        )
+        .get(
+            "/api/health/checks/below-node-connection-limit",
+            ANY_USER,
+            "Whether the node is below its connection limit",
+            health::room,
+        )
+        .get(
+            "/api/health/checks/metadata-store/initialized",
+            ANY_USER,
+            "Whether the node has loaded the catalog",
+            health::in_service,
+        )
+        .get(
+            "/api/health/checks/metadata-store/initialized/with-data",
+            ANY_USER,
+            "Whether the node has loaded the catalog",
+            health::in_service,
+        )
+        .get("/api/healthchecks/node", ANY_USER, "Legacy check of alarms and availability", health::old)
+        .get("/api/healthchecks/node/{node}", ANY_USER, "Legacy check of a named node", health::old_of)
+        .get("/api/aliveness-test/{vhost}", MANAGE, "Publishes and consumes a test message", about::aliveness)
 }
 
 fn people(operations: Operations) -> Operations {
     operations
-        .get("/api/whoami", "Who asks", users::whoami)
-        .get("/api/users", "Users", users::list)
+        .get("/api/whoami", ANY_USER, "The authenticated user", users::whoami)
+        .get("/api/users", MONITORING, "Lists users", users::list)
         .query(&[LIST])
-        .get("/api/users/without-permissions", "Users who may do nothing anywhere", users::without_permissions)
+        .get(
+            "/api/users/without-permissions",
+            ADMINISTRATOR,
+            "Lists users without permissions",
+            users::without_permissions,
+        )
         .query(&[LIST])
-        .post("/api/users/bulk-delete", "Deletes several users", users::delete_several)
+        .post("/api/users/bulk-delete", ADMINISTRATOR, "Deletes several users", users::delete_several)
         .body(users::DELETE)
-        .get("/api/users/{name}", "A user", users::one)
-        .put("/api/users/{name}", "Makes a user, or changes it", users::put)
+        .get("/api/users/{name}", ADMINISTRATOR, "A user", users::one)
+        .put("/api/users/{name}", ADMINISTRATOR, "Creates or updates a user", users::put)
         .body(users::PUT)
-        .delete("/api/users/{name}", "Deletes a user", users::delete)
-        .get("/api/users/{name}/permissions", "What a user may do", permissions::of_user)
+        .delete("/api/users/{name}", ADMINISTRATOR, "Deletes a user", users::delete)
+        .get("/api/users/{name}/permissions", ADMINISTRATOR, "A user's permissions", permissions::of_user)
         .query(&[LIST])
-        .get("/api/users/{name}/topic-permissions", "Which routing keys a user may use", permissions::topics_of_user)
+        .get(
+            "/api/users/{name}/topic-permissions",
+            ADMINISTRATOR,
+            "A user's topic permissions",
+            permissions::topics_of_user,
+        )
         .query(&[LIST])
-        .get("/api/user-limits", "Limits of users", limits::users)
+        .get("/api/user-limits", ANY_USER, "Lists user limits", limits::users)
         .query(&[LIST])
-        .get("/api/user-limits/{name}", "Limits of a user", limits::user)
-        .put("/api/user-limits/{name}", "Sets limits of a user", limits::limit_user)
+        .get("/api/user-limits/{name}", ANY_USER, "A user's limits", limits::user)
+        .put("/api/user-limits/{name}", ADMINISTRATOR, "Sets a user's limits", limits::limit_user)
         .body(limits::PUT_USER)
-        .delete("/api/user-limits/{name}", "Lifts all limits of a user", limits::free_user)
-        .put("/api/user-limits/{name}/{limit}", "Sets one limit of a user", limits::limit_user_by)
+        .delete("/api/user-limits/{name}", ADMINISTRATOR, "Clears a user's limits", limits::free_user)
+        .put("/api/user-limits/{name}/{limit}", ADMINISTRATOR, "Sets one limit of a user", limits::limit_user_by)
         .body(limits::PUT)
-        .delete("/api/user-limits/{name}/{limit}", "Lifts one limit of a user", limits::free_user_of)
-        .get("/api/permissions", "What users may do where", permissions::list)
+        .delete("/api/user-limits/{name}/{limit}", ADMINISTRATOR, "Clears one limit of a user", limits::free_user_of)
+        .get("/api/permissions", ADMINISTRATOR, "Lists permissions", permissions::list)
         .query(&[LIST])
-        .get("/api/permissions/{vhost}/{user}", "What a user may do there", permissions::one)
-        .put("/api/permissions/{vhost}/{user}", "Lets a user do something there", permissions::permit)
+        .get(
+            "/api/permissions/{vhost}/{user}",
+            ADMINISTRATOR,
+            "A user's permissions in a virtual host",
+            permissions::one,
+        )
+        .put("/api/permissions/{vhost}/{user}", ADMINISTRATOR, "Sets permissions", permissions::permit)
         .body(permissions::PUT)
-        .delete("/api/permissions/{vhost}/{user}", "Shuts a user out", permissions::forbid)
-        .get("/api/topic-permissions", "Which routing keys users may use", permissions::topics)
+        .delete("/api/permissions/{vhost}/{user}", ADMINISTRATOR, "Revokes permissions", permissions::forbid)
+        .get("/api/topic-permissions", ADMINISTRATOR, "Lists topic permissions", permissions::topics)
         .query(&[LIST])
-        .get("/api/topic-permissions/{vhost}/{user}", "The same of one user there", permissions::topics_between)
-        .put("/api/topic-permissions/{vhost}/{user}", "Limits a user's routing keys", permissions::permit_topics)
+        .get(
+            "/api/topic-permissions/{vhost}/{user}",
+            ADMINISTRATOR,
+            "A user's topic permissions in a virtual host",
+            permissions::topics_between,
+        )
+        .put(
+            "/api/topic-permissions/{vhost}/{user}",
+            ADMINISTRATOR,
+            "Sets topic permissions",
+            permissions::permit_topics,
+        )
         .body(permissions::PUT_TOPICS)
-        .delete("/api/topic-permissions/{vhost}/{user}", "Lets a user use all routing keys", permissions::forbid_topics)
+        .delete(
+            "/api/topic-permissions/{vhost}/{user}",
+            ADMINISTRATOR,
+            "Clears topic permissions",
+            permissions::forbid_topics,
+        )
         .query(&[permissions::CLEAR_TOPICS])
-        .get("/api/topic-permissions/{vhost}/{user}/{exchange}", "The same as without exchange", permissions::topics_at)
+        .get(
+            "/api/topic-permissions/{vhost}/{user}/{exchange}",
+            ADMINISTRATOR,
+            "A user's topic permissions in a virtual host",
+            permissions::topics_at,
+        )
         .delete(
             "/api/topic-permissions/{vhost}/{user}/{exchange}",
-            "The same at one exchange",
+            ADMINISTRATOR,
+            "Clears the topic permissions for one exchange",
             permissions::forbid_topics_at,
         )
-        .get("/api/vhosts", "Virtual hosts", vhosts::list)
+        .get("/api/vhosts", OBSERVE, "Lists virtual hosts", vhosts::list)
         .query(&[PAGES])
-        .get("/api/vhosts/{name}", "A virtual host", vhosts::one)
-        .put("/api/vhosts/{name}", "Makes a virtual host, or changes it", vhosts::put)
+        .get("/api/vhosts/{name}", OBSERVE, "A virtual host", vhosts::one)
+        .put("/api/vhosts/{name}", ADMINISTRATOR, "Creates or updates a virtual host", vhosts::put)
         .body(vhosts::PUT)
-        .delete("/api/vhosts/{name}", "Deletes a virtual host and all in it", vhosts::delete)
-        .post("/api/vhosts/{name}/deletion/protection", "Protects a virtual host from deletion", vhosts::guard)
-        .delete("/api/vhosts/{name}/deletion/protection", "Lifts that", vhosts::release)
-        .post("/api/vhosts/{name}/start/{node}", "Starts a virtual host: it runs with its node", vhosts::start)
-        .get("/api/vhosts/{name}/permissions", "Who may do what there", permissions::of_vhost)
+        .delete("/api/vhosts/{name}", ADMINISTRATOR, "Deletes a virtual host and everything in it", vhosts::delete)
+        .post("/api/vhosts/{name}/deletion/protection", ADMINISTRATOR, "Enables deletion protection", vhosts::guard)
+        .delete(
+            "/api/vhosts/{name}/deletion/protection",
+            ADMINISTRATOR,
+            "Disables deletion protection",
+            vhosts::release,
+        )
+        .post(
+            "/api/vhosts/{name}/start/{node}",
+            ADMINISTRATOR,
+            "No effect: virtual hosts run with their node",
+            vhosts::start,
+        )
+        .get("/api/vhosts/{name}/permissions", ADMINISTRATOR, "Permissions in a virtual host", permissions::of_vhost)
         .query(&[LIST])
-        .get("/api/vhosts/{name}/topic-permissions", "The same for routing keys", permissions::topics_of_vhost)
+        .get(
+            "/api/vhosts/{name}/topic-permissions",
+            ADMINISTRATOR,
+            "Topic permissions in a virtual host",
+            permissions::topics_of_vhost,
+        )
         .query(&[LIST])
-        .get("/api/vhosts/{name}/connections", "Connections to a virtual host", clients::connections_of_vhost)
+        .get("/api/vhosts/{name}/connections", OBSERVE, "Connections to a virtual host", clients::connections_of_vhost)
         .query(&[PAGES])
-        .get("/api/vhosts/{name}/channels", "Channels in a virtual host", clients::channels_of_vhost)
+        .get("/api/vhosts/{name}/channels", OBSERVE, "Channels in a virtual host", clients::channels_of_vhost)
         .query(&[PAGES])
-        .get("/api/vhost-limits", "Limits of virtual hosts", limits::vhosts)
+        .get("/api/vhost-limits", OBSERVE, "Lists virtual host limits", limits::vhosts)
         .query(&[LIST])
-        .get("/api/vhost-limits/{name}", "Limits of a virtual host", limits::vhost)
-        .put("/api/vhost-limits/{name}", "Sets limits of a virtual host", limits::limit_vhost)
+        .get("/api/vhost-limits/{name}", OBSERVE, "A virtual host's limits", limits::vhost)
+        .put("/api/vhost-limits/{name}", ADMINISTRATOR, "Sets a virtual host's limits", limits::limit_vhost)
         .body(limits::PUT_VHOST)
-        .delete("/api/vhost-limits/{name}", "Lifts all limits of a virtual host", limits::free_vhost)
-        .put("/api/vhost-limits/{name}/{limit}", "Sets one limit of a virtual host", limits::limit_vhost_by)
+        .delete("/api/vhost-limits/{name}", ADMINISTRATOR, "Clears a virtual host's limits", limits::free_vhost)
+        .put(
+            "/api/vhost-limits/{name}/{limit}",
+            ADMINISTRATOR,
+            "Sets one limit of a virtual host",
+            limits::limit_vhost_by,
+        )
         .body(limits::PUT)
-        .delete("/api/vhost-limits/{name}/{limit}", "Lifts one limit of a virtual host", limits::free_vhost_of)
+        .delete(
+            "/api/vhost-limits/{name}/{limit}",
+            ADMINISTRATOR,
+            "Clears one limit of a virtual host",
+            limits::free_vhost_of,
+        )
 }
 
 fn clients_and_messages(operations: Operations) -> Operations {
     operations
-        .get(clients::LOCAL, "For the other nodes: clients of this one", clients::local)
-        .delete(clients::LOCAL, "For the other nodes: closes connections of this one", clients::close_here)
-        .get("/api/connections", "Connections of clients", clients::connections)
+        .get(clients::LOCAL, PEER, "Internal: this node's clients", clients::local)
+        .delete(clients::LOCAL, PEER, "Internal: closes connections of this node", clients::close_here)
+        .get("/api/connections", OBSERVE, "Lists connections", clients::connections)
         .query(&[PAGES])
-        .get("/api/connections/username/{name}", "Connections of a user", clients::connections_of_user)
+        .get("/api/connections/username/{name}", MONITORING, "A user's connections", clients::connections_of_user)
         .query(&[PAGES])
         .delete(
             "/api/connections/username/{name}",
+            ADMINISTRATOR,
             "Closes all connections of a user",
             clients::close_connections_of_user,
         )
         .query(&[clients::REASON])
-        .get("/api/connections/{name}", "A connection", clients::connection)
-        .delete("/api/connections/{name}", "Closes a connection", clients::close_connection)
+        .get("/api/connections/{name}", OBSERVE, "A connection", clients::connection)
+        .delete("/api/connections/{name}", MANAGE, "Closes a connection", clients::close_connection)
         .query(&[clients::REASON])
-        .get("/api/connections/{name}/channels", "Channels of a connection", clients::channels_of_connection)
+        .get("/api/connections/{name}/channels", OBSERVE, "A connection's channels", clients::channels_of_connection)
         .query(&[LIST])
-        .get("/api/channels", "Channels", clients::channels)
+        .get("/api/channels", OBSERVE, "Lists channels", clients::channels)
         .query(&[PAGES])
-        .get("/api/channels/{name}", "A channel with its consumers", clients::channel_named)
-        .get("/api/consumers", "Consumers", clients::consumers)
+        .get("/api/channels/{name}", OBSERVE, "A channel with its consumers", clients::channel_named)
+        .get("/api/consumers", OBSERVE, "Lists consumers", clients::consumers)
         .query(&[PAGES])
-        .get("/api/consumers/{vhost}", "Consumers in a virtual host", clients::consumers_of_vhost)
+        .get("/api/consumers/{vhost}", OBSERVE, "Consumers in a virtual host", clients::consumers_of_vhost)
         .query(&[PAGES])
-        .get(traces::LOCAL, "For the other nodes: what was noted here of a message", traces::local)
-        .get(traces::NAMES, "For the other nodes: whose connections of this one these are", traces::names)
+        .get(traces::LOCAL, PEER, "Internal: this node's trace of a message", traces::local)
+        .get(traces::NAMES, PEER, "Internal: names of this node's connections", traces::names)
         .get(
             "/api/vhosts/{vhost}/messages/{message_id}",
-            "The way of a message through queues whose policy traces them",
+            OBSERVE,
+            "The trace of a message through traced queues",
             traces::of_message,
         )
-        .post("/api/exchanges/{vhost}/{name}/publish", "Publishes a message", messages::publish)
+        .post("/api/exchanges/{vhost}/{name}/publish", MANAGE, "Publishes a message", messages::publish)
         .body(messages::PUBLISH)
-        .post("/api/queues/{vhost}/{name}/get", "Takes messages out of a queue", messages::get)
+        .post("/api/queues/{vhost}/{name}/get", MANAGE, "Gets messages from a queue", messages::get)
         .body(messages::GET)
 }
 
 fn resources(operations: Operations) -> Operations {
     operations
-        .get(exchanges::LOCAL, "For the other nodes: what went through exchanges", exchanges::local)
-        .get("/api/exchanges", "Exchanges", exchanges::list)
+        .get(exchanges::LOCAL, PEER, "Internal: this node's exchange statistics", exchanges::local)
+        .get("/api/exchanges", OBSERVE, "Lists exchanges", exchanges::list)
         .query(&[PAGES])
-        .get("/api/exchanges/{vhost}", "Exchanges of a virtual host", exchanges::of_vhost)
+        .get("/api/exchanges/{vhost}", OBSERVE, "Exchanges in a virtual host", exchanges::of_vhost)
         .query(&[PAGES])
-        .get("/api/exchanges/{vhost}/{name}", "An exchange", exchanges::one)
-        .put("/api/exchanges/{vhost}/{name}", "Declares an exchange", exchanges::declare)
+        .get("/api/exchanges/{vhost}/{name}", OBSERVE, "An exchange", exchanges::one)
+        .put("/api/exchanges/{vhost}/{name}", DECLARE, "Declares an exchange", exchanges::declare)
         .body(exchanges::DECLARE)
-        .delete("/api/exchanges/{vhost}/{name}", "Deletes an exchange", exchanges::delete)
+        .delete("/api/exchanges/{vhost}/{name}", MANAGE, "Deletes an exchange", exchanges::delete)
         .query(&[exchanges::DELETE])
-        .get("/api/exchanges/{vhost}/{name}/bindings/source", "Bindings out of an exchange", bindings::out_of)
+        .get("/api/exchanges/{vhost}/{name}/bindings/source", OBSERVE, "Bindings from an exchange", bindings::out_of)
         .query(&[LIST])
-        .get("/api/exchanges/{vhost}/{name}/bindings/destination", "Bindings into an exchange", bindings::into)
+        .get("/api/exchanges/{vhost}/{name}/bindings/destination", OBSERVE, "Bindings to an exchange", bindings::into)
         .query(&[LIST])
-        .get(scheduled::LOCAL, "For the other nodes: what waits in a delayed-message exchange", scheduled::local)
-        .get("/api/exchanges/{vhost}/{name}/scheduled", "What waits in a delayed-message exchange", scheduled::list)
+        .get(scheduled::LOCAL, PEER, "Internal: scheduled messages on this node", scheduled::local)
+        .get("/api/exchanges/{vhost}/{name}/scheduled", MANAGE, "Lists scheduled messages", scheduled::list)
         .query(&[scheduled::PAGE])
-        .put(
-            "/api/exchanges/{vhost}/{name}/scheduled/{id}",
-            "Gives a waiting message another time",
-            scheduled::reschedule,
-        )
+        .put("/api/exchanges/{vhost}/{name}/scheduled/{id}", MANAGE, "Reschedules a message", scheduled::reschedule)
         .body(scheduled::MOVE)
-        .delete("/api/exchanges/{vhost}/{name}/scheduled/{id}", "Cancels a waiting message", scheduled::cancel)
-        .get(queues::LOCAL, "For the other nodes: queues that this one leads", queues::local)
-        .get("/api/queues", "Queues", queues::list)
+        .delete(
+            "/api/exchanges/{vhost}/{name}/scheduled/{id}",
+            MANAGE,
+            "Cancels a scheduled message",
+            scheduled::cancel,
+        )
+        .get(queues::LOCAL, PEER, "Internal: queues that this node leads", queues::local)
+        .get("/api/queues", OBSERVE, "Lists queues", queues::list)
         .query(&[PAGES, queues::FILTER])
-        .get("/api/queues/detailed", "The same", queues::list)
+        .get("/api/queues/detailed", OBSERVE, "Lists queues", queues::list)
         .query(&[PAGES, queues::FILTER])
-        .get("/api/queues/rebalance", "What spreading leaders anew would do", leaders::unbalanced)
+        .get("/api/queues/rebalance", OBSERVE, "The moves that rebalancing would make", leaders::unbalanced)
         .query(&[FOR_A_VHOST])
-        .post("/api/queues/rebalance", "Spreads leaders anew", leaders::rebalance)
+        .post("/api/queues/rebalance", ADMINISTRATOR, "Rebalances queue leaders", leaders::rebalance)
         .query(&[FOR_A_VHOST])
-        .post("/api/rebalance/queues", "The same, without telling which queues", leaders::rebalance_quietly)
-        .get("/api/queues/{vhost}", "Queues of a virtual host", queues::of_vhost)
+        .post(
+            "/api/rebalance/queues",
+            ADMINISTRATOR,
+            "Rebalances queue leaders, with an empty response",
+            leaders::rebalance_quietly,
+        )
+        .get("/api/queues/{vhost}", OBSERVE, "Queues in a virtual host", queues::of_vhost)
         .query(&[PAGES, queues::FILTER])
-        .get("/api/queues/{vhost}/{name}", "A queue with its consumers", queues::one)
+        .get("/api/queues/{vhost}/{name}", OBSERVE, "A queue with its consumers", queues::one)
         .query(&[history::AGES])
-        .put("/api/queues/{vhost}/{name}", "Declares a queue", queues::change::declare)
+        .put("/api/queues/{vhost}/{name}", DECLARE, "Declares a queue", queues::change::declare)
         .body(queues::change::DECLARE)
-        .delete("/api/queues/{vhost}/{name}", "Deletes a queue", queues::change::delete)
+        .delete("/api/queues/{vhost}/{name}", MANAGE, "Deletes a queue", queues::change::delete)
         .query(&[queues::change::DELETE])
-        .get("/api/queues/{vhost}/{name}/bindings", "Bindings to a queue", bindings::of_queue)
+        .get("/api/queues/{vhost}/{name}/bindings", OBSERVE, "Bindings to a queue", bindings::of_queue)
         .query(&[LIST])
-        .delete("/api/queues/{vhost}/{name}/contents", "Deletes all ready messages", queues::change::purge)
-        .post("/api/queues/{vhost}/{name}/redrive", "Moves dead letters back to their queues", redrive::redrive)
+        .delete("/api/queues/{vhost}/{name}/contents", MANAGE, "Purges a queue", queues::change::purge)
+        .post("/api/queues/{vhost}/{name}/redrive", MANAGE, "Moves dead letters back to their queues", redrive::redrive)
         .body(redrive::REDRIVE)
-        .post("/api/queues/{vhost}/{name}/restore", "Brings back messages of a backup", backup::restore)
+        .post("/api/queues/{vhost}/{name}/restore", ADMINISTRATOR, "Restores messages from a backup", backup::restore)
         .query(&[backup::FROM])
-        .post("/api/queues/{vhost}/{name}/actions", "What an operator has done with one queue", actions::act)
+        .post(
+            "/api/queues/{vhost}/{name}/actions",
+            ADMINISTRATOR,
+            "Performs an action on a queue's replicas",
+            actions::act,
+        )
         .body(ACTION)
-        .get("/api/bindings", "Bindings", bindings::list)
+        .get("/api/bindings", OBSERVE, "Lists bindings", bindings::list)
         .query(&[LIST])
-        .get("/api/bindings/{vhost}", "Bindings of a virtual host", bindings::list_of_vhost)
+        .get("/api/bindings/{vhost}", OBSERVE, "Bindings in a virtual host", bindings::list_of_vhost)
         .query(&[LIST])
-        .get("/api/bindings/{vhost}/e/{source}/{kind}/{destination}", "Bindings between two", bindings::between)
+        .get(
+            "/api/bindings/{vhost}/e/{source}/{kind}/{destination}",
+            OBSERVE,
+            "Bindings between a source and a destination",
+            bindings::between,
+        )
         .query(&[LIST])
         .post(
             "/api/bindings/{vhost}/e/{source}/{kind}/{destination}",
+            DECLARE,
             "Binds a queue (q) or an exchange (e)",
             bindings::make,
         )
         .body(bindings::BIND)
-        .get("/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{props}", "A binding", bindings::one)
+        .get("/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{props}", OBSERVE, "A binding", bindings::one)
         .delete(
             "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{props}",
-            "Takes a binding away",
+            MANAGE,
+            "Deletes a binding",
             bindings::delete,
         )
-        .get("/api/policies", "Policies", policy_file::list)
+        .get("/api/policies", MANAGE, "Lists policies", policy_file::list)
         .query(&[LIST])
-        .post("/api/policies", "Puts a whole policy file in force", policy_file::apply)
-        .get("/api/policies/explain", "Why a queue is kept as it is", policy_file::explain)
+        .post("/api/policies", ADMINISTRATOR, "Applies a policy file", policy_file::apply)
+        .get("/api/policies/explain", MANAGE, "Explains which policy applies to a queue", policy_file::explain)
         .query(&[FOR_A_QUEUE])
-        .post("/api/policies/diff", "What a policy file would change", policy_file::diff)
-        .put("/api/policies/primary", "Makes another node the primary of a policy", policy_file::move_primary)
-        .get("/api/policies/{vhost}", "Policies of a virtual host", policies::of_vhost)
+        .post("/api/policies/diff", MANAGE, "The changes that a policy file would make", policy_file::diff)
+        .put(
+            "/api/policies/primary",
+            ADMINISTRATOR,
+            "Moves the primary of a policy to another node",
+            policy_file::move_primary,
+        )
+        .get("/api/policies/{vhost}", MANAGE, "Policies in a virtual host", policies::of_vhost)
         .query(&[LIST])
-        .get("/api/policies/{vhost}/{name}", "A policy", policies::one)
-        .put("/api/policies/{vhost}/{name}", "Makes a policy, or changes it", policies::put)
+        .get("/api/policies/{vhost}/{name}", POLICYMAKER, "A policy", policies::one)
+        .put("/api/policies/{vhost}/{name}", SET_POLICY, "Creates or updates a policy", policies::put)
         .body(policies::PUT)
-        .delete("/api/policies/{vhost}/{name}", "Takes a policy away", policies::delete)
-        .post("/api/policies/{vhost}/{name}/diff", "What it would change; without a body, its removal", policies::diff)
+        .delete("/api/policies/{vhost}/{name}", POLICYMAKER, "Deletes a policy", policies::delete)
+        .post(
+            "/api/policies/{vhost}/{name}/diff",
+            MANAGE,
+            "The changes that a policy, or without a body its deletion, would make",
+            policies::diff,
+        )
         .body(policies::PUT)
-        .get("/api/operator-policies", "Operators' policies", policies::operators)
+        .get("/api/operator-policies", MANAGE, "Lists operator policies", policies::operators)
         .query(&[LIST])
-        .get("/api/operator-policies/{vhost}", "Operators' policies of a virtual host", policies::operators_of_vhost)
+        .get(
+            "/api/operator-policies/{vhost}",
+            MANAGE,
+            "Operator policies in a virtual host",
+            policies::operators_of_vhost,
+        )
         .query(&[LIST])
-        .get("/api/operator-policies/{vhost}/{name}", "An operator's policy", policies::one_operators)
+        .get("/api/operator-policies/{vhost}/{name}", OPERATOR_POLICY, "An operator policy", policies::one_operators)
         .put(
             "/api/operator-policies/{vhost}/{name}",
-            "Makes an operator's policy, or changes it",
+            SET_OPERATOR_POLICY,
+            "Creates or updates an operator policy",
             policies::put_operators,
         )
         .body(policies::PUT)
-        .delete("/api/operator-policies/{vhost}/{name}", "Takes an operator's policy away", policies::delete_operators)
+        .delete(
+            "/api/operator-policies/{vhost}/{name}",
+            OPERATOR_POLICY,
+            "Deletes an operator policy",
+            policies::delete_operators,
+        )
         .post(
             "/api/operator-policies/{vhost}/{name}/diff",
-            "What it would change; without a body, its removal",
+            MANAGE,
+            "The changes that an operator policy, or without a body its deletion, would make",
             policies::diff_operators,
         )
         .body(policies::PUT)
@@ -347,116 +493,144 @@ fn resources(operations: Operations) -> Operations {
 
 fn cluster(operations: Operations) -> Operations {
     operations
-        .get("/api/overview", "The cluster at one glance", overview::show)
+        .get("/api/overview", OBSERVE, "An overview of the cluster", overview::show)
         .query(&[history::AGES])
-        .get("/api/cluster-name", "The cluster's name", parameters::name)
-        .put("/api/cluster-name", "Renames the cluster", parameters::rename)
+        .get("/api/cluster-name", ANY_USER, "The cluster's name", parameters::name)
+        .put("/api/cluster-name", ADMINISTRATOR, "Renames the cluster", parameters::rename)
         .body(parameters::RENAME)
-        .get("/api/backup", "Messages and definitions as they are now, in Warren's own format", backup::save)
+        .get("/api/backup", ADMINISTRATOR, "A backup of messages and definitions", backup::save)
         .query(&[backup::ONLY])
-        .post(backup::LOCAL, "For the other nodes: messages of queues that this one leads", backup::local)
-        .get(backup::BROUGHT, "For the other nodes: which messages came back to a queue", backup::brought)
-        .get("/api/definitions", "Everything that a new broker needs", definitions::export)
+        .post(backup::LOCAL, PEER_ADMINISTRATOR, "Internal: this node's part of a backup", backup::local)
+        .get(backup::BROUGHT, PEER_ADMINISTRATOR, "Internal: messages already restored to a queue", backup::brought)
+        .get("/api/definitions", ADMINISTRATOR, "Exports definitions", definitions::export)
         .query(&[definitions::DOWNLOAD])
-        .post("/api/definitions", "Adds what is listed; changes and removes nothing", definitions::import)
+        .post("/api/definitions", ADMINISTRATOR, "Imports definitions; removes nothing", definitions::import)
         .query(&[definitions::HOW])
-        .get("/api/all-configuration", "The same as /api/definitions", definitions::export)
+        .get("/api/all-configuration", ADMINISTRATOR, "Same as /api/definitions", definitions::export)
         .query(&[definitions::DOWNLOAD])
-        .get("/api/definitions/{vhost}", "What is in one virtual host", definitions::export_vhost)
+        .get(
+            "/api/definitions/{vhost}",
+            ADMINISTRATOR,
+            "Exports the definitions of a virtual host",
+            definitions::export_vhost,
+        )
         .query(&[definitions::DOWNLOAD])
-        .post("/api/definitions/{vhost}", "Imports into that virtual host", definitions::import_vhost)
+        .post(
+            "/api/definitions/{vhost}",
+            ADMINISTRATOR,
+            "Imports definitions into a virtual host",
+            definitions::import_vhost,
+        )
         .query(&[definitions::HOW])
-        .get(overview::LOCAL, "For the other nodes: what this one counts", overview::local)
-        .get(timeline::LOCAL, "For the other nodes: what this one has noted", timeline::local)
+        .get(overview::LOCAL, PEER, "Internal: this node's statistics", overview::local)
+        .get(timeline::LOCAL, PEER_MONITORING, "Internal: this node's timeline", timeline::local)
         .get(
             "/api/timeline",
-            "What happened lately: nodes, leaders, alarms, policies, and who changed what",
+            MONITORING,
+            "Recent events of nodes, leaders, alarms and policies, and changes by users",
             timeline::show,
         )
-        .get(reach::LOCAL, "For the other nodes: how this one reaches them", reach::local)
-        .get("/api/nodes", "Nodes", nodes::list)
+        .get(reach::LOCAL, PEER_MONITORING, "Internal: this node's links to the other nodes", reach::local)
+        .get("/api/nodes", OBSERVE, "Lists nodes", nodes::list)
         .query(&[LIST, nodes::LINKS])
-        .get("/api/nodes/{name}", "A node", nodes::one)
+        .get("/api/nodes/{name}", MONITORING, "A node", nodes::one)
         .query(&[nodes::AGES])
-        .delete("/api/nodes/{name}", "Takes a dead node out of the cluster for good", nodes::forget)
+        .delete("/api/nodes/{name}", ADMINISTRATOR, "Permanently removes a dead node from the cluster", nodes::forget)
         .query(&[nodes::FORGET])
-        .get("/api/nodes/{name}/memory", "A node's memory", nodes::memory)
-        .get("/api/nodes/{name}/memory/relative", "The same in percent", nodes::relative_memory)
-        .get("/api/nodes/{name}/drain", "How far a drain is", leaders::view)
-        .put("/api/nodes/{name}/drain", "Moves everything that a node leads to others", leaders::drain)
-        .delete("/api/nodes/{name}/drain", "Lets a node lead again", leaders::undrain)
+        .get("/api/nodes/{name}/memory", MONITORING, "A node's memory use", nodes::memory)
+        .get("/api/nodes/{name}/memory/relative", MONITORING, "A node's memory use in percent", nodes::relative_memory)
+        .get("/api/nodes/{name}/drain", OBSERVE, "The progress of a drain", leaders::view)
+        .put("/api/nodes/{name}/drain", ADMINISTRATOR, "Moves all leaders off a node", leaders::drain)
+        .delete("/api/nodes/{name}/drain", ADMINISTRATOR, "Lets a drained node lead queues again", leaders::undrain)
+        .get("/api/unwell", OBSERVE, "Queues and links that are degraded or down", unwell::show)
+        .get("/api/drills", MONITORING, "Lists the drills of a test cluster", drills::list)
+        .get("/api/drills/{drill}", MONITORING, "The progress and result of a drill, by its id", drills::one)
+        .post("/api/drills/{drill}", ADMINISTRATOR, "Starts a drill by its name; kills or freezes nodes", drills::start)
+        .get("/api/global-parameters", GLOBAL_PARAMETERS, "Lists global parameters", parameters::list_global)
+        .query(&[LIST])
+        .get("/api/global-parameters/{name}", GLOBAL_PARAMETERS, "A global parameter", parameters::one_global)
+        .put("/api/global-parameters/{name}", ADMINISTRATOR, "Sets a global parameter", parameters::set_global)
+        .body(parameters::PUT)
+        .delete("/api/global-parameters/{name}", ADMINISTRATOR, "Deletes a global parameter", parameters::clear_global)
+        .get("/api/parameters", POLICYMAKER, "Lists runtime parameters", parameters::list)
+        .query(&[LIST])
+        .get("/api/parameters/{component}", POLICYMAKER, "Runtime parameters of a component", parameters::of_component)
+        .query(&[LIST])
         .get(
-            "/api/unwell",
-            "Queues and links that need attention: nobody leads them, copies are behind, …",
-            unwell::show,
+            "/api/parameters/{component}/{vhost}",
+            POLICYMAKER,
+            "Runtime parameters of a component in a virtual host",
+            parameters::of_vhost,
         )
-        .get("/api/drills", "What can be done to a test cluster to see how it bears it", drills::list)
-        .get("/api/drills/{drill}", "How a drill goes that was started, by its id, and what it has found", drills::one)
-        .post("/api/drills/{drill}", "Starts a drill, by its name: it kills or freezes nodes", drills::start)
-        .get("/api/global-parameters", "Parameters of the cluster", parameters::list_global)
         .query(&[LIST])
-        .get("/api/global-parameters/{name}", "A parameter of the cluster", parameters::one_global)
-        .put("/api/global-parameters/{name}", "Sets a parameter of the cluster", parameters::set_global)
+        .get("/api/parameters/{component}/{vhost}/{name}", POLICYMAKER, "A runtime parameter", parameters::one)
+        .put("/api/parameters/{component}/{vhost}/{name}", SET_POLICY, "Sets a runtime parameter", parameters::set)
         .body(parameters::PUT)
-        .delete("/api/global-parameters/{name}", "Takes a parameter of the cluster away", parameters::clear_global)
-        .get("/api/parameters", "Runtime parameters", parameters::list)
-        .query(&[LIST])
-        .get("/api/parameters/{component}", "Runtime parameters of a component", parameters::of_component)
-        .query(&[LIST])
-        .get("/api/parameters/{component}/{vhost}", "The same of a virtual host", parameters::of_vhost)
-        .query(&[LIST])
-        .get("/api/parameters/{component}/{vhost}/{name}", "A runtime parameter", parameters::one)
-        .put("/api/parameters/{component}/{vhost}/{name}", "Sets a runtime parameter", parameters::set)
-        .body(parameters::PUT)
-        .delete("/api/parameters/{component}/{vhost}/{name}", "Takes a runtime parameter away", parameters::clear)
-        .get("/api/extensions", "Extensions of the page", about::nothing)
-        .get("/api/auth", "How the page logs in", about::auth)
-        .post("/api/login", "Checks a login, sent as a form", about::login)
+        .delete(
+            "/api/parameters/{component}/{vhost}/{name}",
+            POLICYMAKER,
+            "Deletes a runtime parameter",
+            parameters::clear,
+        )
+        .get("/api/extensions", ANY_USER, "Extensions of the management page", about::nothing)
+        .get("/api/auth", PUBLIC, "The management page's login method", about::auth)
+        .post("/api/login", PUBLIC, "Checks a login that is sent as a form", about::login)
         .form(about::LOGIN)
-        .delete("/api/login", "Ends a session of the management page", sessions::end)
-        .get("/api/version", "The version of RabbitMQ that tools meet", about::version)
-        .get("/api/feature-flags", "RabbitMQ's feature flags", about::features)
+        .delete("/api/login", PUBLIC, "Ends a session of the management page", sessions::end)
+        .get("/api/version", ANY_USER, "The RabbitMQ version that the node reports", about::version)
+        .get("/api/feature-flags", ANY_USER, "RabbitMQ's feature flags", about::features)
         .query(&[LIST])
-        .put("/api/feature-flags/{name}/enable", "Enables a feature flag: all are", about::enable_feature)
-        .get("/api/deprecated-features", "Deprecated features", about::nothing)
-        .get("/api/deprecated-features/used", "Deprecated features in use", about::nothing)
-        .get("/api/auth/hash_password/{password}", "A password's hash", about::hash_password)
-        .get("/api/auth/attempts/{node}", "Logins at a node", about::attempts)
-        .delete("/api/auth/attempts/{node}", "Forgets them", about::forget_attempts)
-        .get("/api/auth/attempts/{node}/source", "Logins by address", about::attempts)
-        .delete("/api/auth/attempts/{node}/source", "Forgets them", about::forget_attempts)
-        .delete("/api/reset", "Forgets rates", about::reset)
+        .put(
+            "/api/feature-flags/{name}/enable",
+            ADMINISTRATOR,
+            "No effect: all feature flags are enabled",
+            about::enable_feature,
+        )
+        .get("/api/deprecated-features", ANY_USER, "Deprecated features", about::nothing)
+        .get("/api/deprecated-features/used", ANY_USER, "Deprecated features in use", about::nothing)
+        .get("/api/auth/hash_password/{password}", ADMINISTRATOR, "Hashes a password", about::hash_password)
+        .get("/api/auth/attempts/{node}", MONITORING, "Login attempts at a node", about::attempts)
+        .delete("/api/auth/attempts/{node}", MONITORING, "Resets the login attempts", about::forget_attempts)
+        .get("/api/auth/attempts/{node}/source", MONITORING, "Login attempts by address", about::attempts)
+        .delete("/api/auth/attempts/{node}/source", MONITORING, "Resets the login attempts", about::forget_attempts)
+        .delete("/api/reset", ADMINISTRATOR, "Resets message rates", about::reset)
 }
 
 fn links(operations: Operations) -> Operations {
     operations
-        .get(links::LOCAL, "For the other nodes: links that run here", links::local)
-        .delete(links::LOCAL, "For the other nodes: restarts a link that runs here", links::restart_here)
-        .get("/api/shovels", "Shovels", links::shovels)
+        .get(links::LOCAL, PEER, "Internal: links that run on this node", links::local)
+        .delete(links::LOCAL, PEER_ADMINISTRATOR, "Internal: restarts a link on this node", links::restart_here)
+        .get("/api/shovels", OBSERVE, "Lists shovels", links::shovels)
         .query(&[LIST])
-        .get("/api/shovels/{vhost}", "Shovels of a virtual host", links::shovels_of_vhost)
+        .get("/api/shovels/{vhost}", OBSERVE, "Shovels in a virtual host", links::shovels_of_vhost)
         .query(&[LIST])
-        .get("/api/shovels/vhost/{vhost}/{name}", "A shovel", links::shovel)
-        .put("/api/shovels/vhost/{vhost}/{name}", "Sets a shovel up", links::put_shovel)
+        .get("/api/shovels/vhost/{vhost}/{name}", OBSERVE, "A shovel", links::shovel)
+        .put("/api/shovels/vhost/{vhost}/{name}", SET_POLICY, "Creates or updates a shovel", links::put_shovel)
         .body(parameters::PUT)
-        .delete("/api/shovels/vhost/{vhost}/{name}", "Takes a shovel down", links::delete_shovel)
-        .delete("/api/shovels/vhost/{vhost}/{name}/restart", "Restarts a shovel", links::restart_shovel)
-        .get("/api/federation-links", "Links of federation", links::federation)
+        .delete("/api/shovels/vhost/{vhost}/{name}", POLICYMAKER, "Deletes a shovel", links::delete_shovel)
+        .delete("/api/shovels/vhost/{vhost}/{name}/restart", ADMINISTRATOR, "Restarts a shovel", links::restart_shovel)
+        .get("/api/federation-links", OBSERVE, "Lists federation links", links::federation)
         .query(&[LIST])
-        .get("/api/federation-links/state/down", "Links that do not run", links::federation_down)
+        .get("/api/federation-links/state/down", OBSERVE, "Federation links that are down", links::federation_down)
         .query(&[LIST])
-        .get("/api/federation-links/{vhost}", "Links of federation of a virtual host", links::federation_of_vhost)
+        .get("/api/federation-links/{vhost}", OBSERVE, "Federation links in a virtual host", links::federation_of_vhost)
         .query(&[LIST])
-        .get("/api/federation-links/{vhost}/state/down", "Those that do not run", links::federation_down_of_vhost)
+        .get(
+            "/api/federation-links/{vhost}/state/down",
+            OBSERVE,
+            "Federation links in a virtual host that are down",
+            links::federation_down_of_vhost,
+        )
         .query(&[LIST])
         .delete(
             "/api/federation-links/vhost/{vhost}/{id}/{node}/restart",
-            "Restarts a link of federation",
+            ADMINISTRATOR,
+            "Restarts a federation link",
             links::restart_federation,
         )
-        .get("/api/sites", "This site of multi-active policies, and the others", sites::list)
-        .put("/api/sites/drain", "Turns this site's clients away", sites::drain)
-        .delete("/api/sites/drain", "Takes them again", sites::undrain)
-        .put("/api/sites/{site}/lost", "Gives a site up for lost", sites::give_up)
-        .delete("/api/sites/{site}/lost", "Takes it back", sites::admit)
+        .get("/api/sites", OBSERVE, "This multi-active site and its links to the others", sites::list)
+        .put("/api/sites/drain", ADMINISTRATOR, "Drains this site: rejects its clients", sites::drain)
+        .delete("/api/sites/drain", ADMINISTRATOR, "Accepts this site's clients again", sites::undrain)
+        .put("/api/sites/{site}/lost", ADMINISTRATOR, "Marks a site as lost", sites::give_up)
+        .delete("/api/sites/{site}/lost", ADMINISTRATOR, "Readmits a lost site", sites::admit)
 }

@@ -8,20 +8,18 @@ use axum::Json;
 use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
-use warren_broker::local_channel::{LocalChannel, Outcome};
-use warren_broker::operations::{Destinations, Publisher, Publishing, Routes};
+use warren_broker::local_channel::Outcome;
+use warren_broker::local_publish::{Publish, Published};
 use warren_broker::shard::ScheduledMessage;
 use warren_membership::catalog::Verb;
-use warren_replication::message::Message;
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::{delay, order};
 
 use super::access::{User, refusal};
 use super::fields::{Field, Kind, Query, may};
 use super::local::{DOWN, ask_each};
-use super::messages::refused;
 use super::model::{Rescheduling, ScheduledPage, ScheduledRow};
-use super::{Api, ApiError, body, in_time};
+use super::{Api, ApiError, body, messages};
 
 /// The path at which the leader of a waiting room lists its messages.
 pub(super) const LOCAL: &str = "/api/local/scheduled";
@@ -47,7 +45,6 @@ type Single = Path<(String, String, String)>;
 /// Finds the waiting room of an exchange and its leader's node, for a user who may read from it.
 fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> Result<(QueueId, Option<NodeId>), ApiError> {
     let catalog = api.cluster.catalog();
-    user.enter(&catalog, vhost)?;
     let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
     let room = found.waiting_room.ok_or_else(|| not_delayed(exchange))?;
     let access = user.access(vhost);
@@ -180,7 +177,6 @@ async fn change(
 ) -> Result<StatusCode, ApiError> {
     {
         let catalog = api.cluster.catalog();
-        user.enter(&catalog, vhost)?;
         let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
         if found.waiting_room.is_none() {
             return Err(not_delayed(exchange));
@@ -191,24 +187,10 @@ async fn change(
     ShortStr::try_from(id.to_owned()).map_err(long)?;
     let properties =
         PropertiesBuilder { message_id: Some(id.to_owned().into()), headers: Some(headers), ..Default::default() };
-    let routing_key = ShortStr::default();
-    let publishing = Publishing {
-        exchange: &name,
-        routing_key: &routing_key,
-        properties: properties.encode(),
-        reply_to: None,
-        from_site: false,
-    };
-    let mut routes = Routes::new(api.cluster.routing(), api.cluster.exchange_tallies());
-    let access = user.access(vhost);
-    let found = Publisher::default().route(&mut routes, &*api.cluster, &access, publishing).map_err(refused)?;
-    let Destinations { queues, properties, .. } = found;
-    let message = Message { exchange: name.into_bytes(), properties, ..Message::default() };
-    let mut channel = LocalChannel::open(api.cluster.clone());
-    let outcomes = in_time(channel.publish_each(vec![(queues.to_vec(), message)])).await?;
-    match outcomes.first() {
-        Some(Outcome::Kept) if !queues.is_empty() => Ok(StatusCode::NO_CONTENT),
-        Some(Outcome::Refused) => {
+    let publish = Publish { exchange: name, properties: properties.encode(), ..Publish::default() };
+    match messages::send(api, user, vhost, publish).await? {
+        Published { routed: true, outcome: Outcome::Kept } => Ok(StatusCode::NO_CONTENT),
+        Published { outcome: Outcome::Refused, .. } => {
             Err(ApiError::unavailable(format!("the waiting room of exchange '{exchange}' does not answer, try again")))
         }
         _ => Err(ApiError::not_found(format!(

@@ -9,7 +9,7 @@ use warren_links::Kind;
 use warren_membership::catalog::Command;
 use warren_policy::{Link, Scope};
 
-use super::access::{Administrator, User};
+use super::access::User;
 use super::model::{Outbound, QueueRow, SiteRow, SitesView};
 use super::{Api, ApiError, links, queues};
 
@@ -20,7 +20,7 @@ pub(super) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
     let here = api.cluster.cluster().to_owned();
     let catalog = api.cluster.catalog();
     let mut sites: Vec<SiteRow> = Vec::new();
-    for (vhost, policy) in sites::policies(&catalog, None) {
+    for (vhost, policy) in sites::policies(&catalog, None).filter(|(vhost, _)| user.sees(&catalog, vhost)) {
         for site in policy.sites.iter().filter(|site| site.name != here) {
             if sites.iter().any(|row| row.site == site.name && row.vhost == vhost) {
                 continue;
@@ -35,7 +35,8 @@ pub(super) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
             });
         }
     }
-    let queues: Vec<QueueRow> = catalog.queues().map(|(id, queue)| queues::row(&catalog, id, queue, &told)).collect();
+    let seen = catalog.queues().filter(|(_, queue)| user.sees(&catalog, &queue.vhost));
+    let queues: Vec<QueueRow> = seen.map(|(id, queue)| queues::row(&catalog, id, queue, &told)).collect();
     // A site that no policy names any more may still have messages reserved for it.
     for (queue, share) in queues.iter().flat_map(|queue| queue.sites.iter().map(move |share| (queue, share))) {
         if !sites.iter().any(|row| row.site == share.site && row.vhost == queue.vhost) {
@@ -94,7 +95,8 @@ pub(super) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
         (true, 0) => "drained",
         (true, _) => "draining",
     };
-    let lost = sites::lost(&catalog).into_iter().collect();
+    let lost = sites::lost(&catalog).into_iter();
+    let lost = lost.filter(|lost| user.is_monitor() || sites.iter().any(|row| row.site == *lost)).collect();
     Json(SitesView { site: here, state: state.to_owned(), shared, lost, sites })
 }
 
@@ -105,7 +107,7 @@ fn is_of_site(kind: &str) -> bool {
 /// Gives up a site for lost: messages reserved for it are available to all consumers again, and its
 /// links are refused.
 pub(super) async fn give_up(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(site): Path<String>,
 ) -> Result<Json<()>, ApiError> {
@@ -118,7 +120,7 @@ pub(super) async fn give_up(
 
 /// Accepts a site's links again.
 pub(super) async fn admit(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(site): Path<String>,
 ) -> Result<Json<()>, ApiError> {
@@ -134,7 +136,7 @@ pub(super) async fn admit(
 
 /// Turns away this site's clients until [`undrain`], while messages that wait for the other sites
 /// are still transferred.
-pub(super) async fn drain(user: Administrator, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(super) async fn drain(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
     let wanted = sites::drains(&api.cluster.catalog());
     if wanted.is_empty() {
         return Err(ApiError::bad_request("no policy of mode \"multi-active\" is in force".to_owned()));
@@ -146,7 +148,7 @@ pub(super) async fn drain(user: Administrator, Shared(api): Shared<Api>) -> Resu
 }
 
 /// Accepts clients again.
-pub(super) async fn undrain(user: Administrator, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(super) async fn undrain(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
     let drained = sites::drained(&api.cluster.catalog());
     for key in drained {
         api.cluster.propose(&user.name, Command::ClearParameter { key }).await?;

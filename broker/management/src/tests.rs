@@ -527,15 +527,14 @@ async fn a_node_that_has_not_read_the_catalog_turns_nobody_away() {
     assert!(body.contains("no user is known here yet: 2 of 3 nodes are down"), "{body}");
 }
 
-/// Every user with a tag may send the requests that nodes send each other.
 #[tokio::test]
-async fn exchanges_of_other_virtual_hosts_are_told_to_nobody() {
+async fn internal_routes_are_refused_at_the_http_address() {
     let served = Served::new().await;
-    served.user("guest-of-one", "management");
-    served.cluster.exchange_tallies().of("/", "amq.topic");
-    let seen = served.get("watcher", "/api/local/exchanges").await.unwrap();
-    assert_eq!(seen, json!([{"vhost": "/", "name": "amq.topic", "counts": [0, 0], "rates": [0.0, 0.0]}]));
-    assert_eq!(served.get("guest-of-one", "/api/local/exchanges").await.unwrap(), json!([]));
+    assert_eq!(status_of(served.get("boss", "/api/local/exchanges").await), 401);
+    // Nodes of release 0.1.0 use this route until all of them are upgraded.
+    assert_eq!(served.get("watcher", "/api/local/links").await.unwrap(), json!([]));
+    served.cluster.agree(&Command::RaiseVersion { to: 1 });
+    assert_eq!(status_of(served.get("watcher", "/api/local/links").await), 401);
 }
 
 /// Sends a request with these headers, and returns the response with its body.

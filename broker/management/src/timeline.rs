@@ -14,7 +14,7 @@ use warren_membership::catalog::State;
 use warren_policy::Policy;
 use warren_replication::types::{NodeId, QueueId};
 
-use super::access::Monitor;
+use super::access::User;
 use super::local::ask_all;
 use super::model::NodeRow;
 use super::queues::node_name;
@@ -188,12 +188,12 @@ pub(super) async fn run(cluster: &dyn Cluster, timeline: &Timeline) {
     }
 }
 
-pub(super) async fn local(_: Monitor, Shared(api): Shared<Api>) -> Json<Vec<Note>> {
+pub(super) async fn local(Shared(api): Shared<Api>) -> Json<Vec<Note>> {
     Json(api.timeline.0.lock().iter().cloned().collect())
 }
 
 /// `GET /api/timeline`: the notes of all nodes, the latest first.
-pub(super) async fn show(user: Monitor, Shared(api): Shared<Api>) -> Json<Vec<Note>> {
+pub(super) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Vec<Note>> {
     let here = async { api.timeline.0.lock().iter().cloned().collect::<Vec<_>>() };
     let told = ask_all(&api, &user.authorization, LOCAL, here).await;
     Json(merged(told.into_values().filter_map(Result::ok).flatten().collect()))

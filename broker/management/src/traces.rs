@@ -98,15 +98,16 @@ fn left(reason: SettleReason) -> &'static str {
 type Name = (u64, String, String);
 
 /// Names and users of connections of this node, by their numbers.
-pub(super) async fn names(_: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<Name>> {
+pub(super) async fn names(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<Name>> {
     let query = Query::parse(uri.query());
     let numbers = query.text("numbers").unwrap_or_default().split(',').filter_map(|number| number.parse().ok());
-    Json(named(&api, numbers))
+    Json(named(&api, &user, numbers))
 }
 
-fn named(api: &Api, numbers: impl Iterator<Item = u64>) -> Vec<Name> {
+/// As in lists of connections, only monitoring users see those of other users.
+fn named(api: &Api, user: &User, numbers: impl Iterator<Item = u64>) -> Vec<Name> {
     let name = |number| api.cluster.connection(number).map(|(name, user)| (number, name, user));
-    numbers.filter_map(name).collect()
+    numbers.filter_map(name).filter(|(_, _, of)| user.is_monitor() || *of == user.name).collect()
 }
 
 /// All recorded events of a message, sorted by time.
@@ -115,7 +116,6 @@ pub(super) async fn of_message(
     Shared(api): Shared<Api>,
     Path((vhost, id)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs([("vhost", &vhost), ("id", &id)]).finish();
     let here = async { noted(&api, &vhost, &id) };
     let told = ask_all(&api, &user.authorization, &format!("{LOCAL}?{query}"), here).await;
@@ -162,7 +162,7 @@ async fn names_of(api: &Api, user: &User, rows: &[Row]) -> BTreeMap<(NodeId, u64
         format!("{NAMES}?numbers={}", numbers.join(","))
     };
     let paths = numbers.into_iter().map(|(node, numbers)| (node, path(numbers))).collect();
-    let told = ask_each(api, &user.authorization, paths, async { named(api, mine.into_iter()) }).await;
+    let told = ask_each(api, &user.authorization, paths, async { named(api, user, mine.into_iter()) }).await;
     let all =
         told.into_iter().flat_map(|(node, told)| told.unwrap_or_default().into_iter().map(move |name| (node, name)));
     all.map(|(node, (number, name, user))| ((node, number), (name, user))).collect()

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::vhosts::Metadata;
 use warren_membership::catalog::{Command, Permissions, State};
 
-use super::access::{Administrator, User};
+use super::access::User;
 use super::fields::{Body, Field, Kind, Query, may};
 use super::listing::Listing;
 use super::{Api, ApiError, limits, overview};
@@ -68,13 +68,12 @@ pub(super) async fn one(
     Path(name): Path<String>,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    user.enter(&api.cluster.catalog(), &name)?;
     let row = rows(&api, &user, Some(&name), true).await.pop();
     Ok(list.one(row.ok_or_else(|| ApiError::missing(format!("vhost {name} not found")))?))
 }
 
 pub(super) async fn put(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     bytes: Bytes,
@@ -128,7 +127,7 @@ pub(super) fn read(body: &Body, before: &Metadata) -> Result<Metadata, ApiError>
 }
 
 pub(super) async fn delete(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -155,7 +154,7 @@ async fn protect(api: &Api, by: &str, name: &str, protected: bool) -> Result<Sta
 }
 
 pub(super) async fn guard(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -163,7 +162,7 @@ pub(super) async fn guard(
 }
 
 pub(super) async fn release(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -172,7 +171,6 @@ pub(super) async fn release(
 
 /// Only checks that the vhost and the node exist: virtual hosts run whenever their node does.
 pub(super) async fn start(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path((name, node)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {

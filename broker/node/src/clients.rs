@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use warren_amqp_server::connection::AmqpServer;
+use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
 use warren_links::OwnBroker;
 use warren_management::Cluster;
@@ -35,8 +36,8 @@ pub(super) struct Door {
 }
 
 impl OwnBroker for Door {
-    fn serve_link(&self, stream: UnixStream, origins: bool) {
-        tokio::spawn(Arc::clone(&self.server).serve_link(stream, origins, self.stop.clone()));
+    fn serve_link(&self, stream: UnixStream, owner: Principal, origins: bool) {
+        tokio::spawn(Arc::clone(&self.server).serve_link(stream, owner, origins, self.stop.clone()));
     }
 }
 
@@ -114,8 +115,8 @@ pub(super) async fn send_links_on(node: Arc<Node>, server: Arc<AmqpServer>) {
 
 /// Why a connection has to be closed, if its user or vhost was deleted.
 fn gone(catalog: &State, access: &Access) -> Option<String> {
-    // Links do not belong to a user, and users of access tokens are not in the catalog.
-    if !access.internal && access.grants.is_none() && catalog.user(&access.user).is_none() {
+    // Links stop when their owner loses its rights, and users of access tokens are not in the catalog.
+    if !access.is_link() && access.token().is_none() && catalog.user(&access.user).is_none() {
         return Some(format!("user '{}' is deleted", access.user));
     }
     catalog.vhost(&access.vhost).is_err().then(|| format!("vhost '{}' is deleted", access.vhost))
@@ -135,7 +136,7 @@ mod tests {
         catalog.apply(&Command::PutVhost { name: "/".into() }).0.unwrap();
         let client = Access::of(Identity { name: "gone".into(), grants: None }, "/");
         assert_eq!(gone(&catalog, &client).as_deref(), Some("user 'gone' is deleted"));
-        assert_eq!(gone(&catalog, &Access::link("/")), None);
-        assert_eq!(gone(&catalog, &Access::link("v")).as_deref(), Some("vhost 'v' is deleted"));
+        assert_eq!(gone(&catalog, &Access::link(Principal::Operator, "/")), None);
+        assert_eq!(gone(&catalog, &Access::link(Principal::Operator, "v")).as_deref(), Some("vhost 'v' is deleted"));
     }
 }

@@ -15,6 +15,7 @@ use warren_broker::backup::{self, Wanted};
 use warren_broker::clients::ConnectionReport;
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
+use warren_broker::local_publish::MessageLimits;
 use warren_broker::operations::Access;
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::Links;
@@ -355,6 +356,14 @@ impl Cluster for Node {
     fn dialect(&self) -> Dialect {
         let by_age = if self.database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
         self.config.http.dialect.unwrap_or(by_age)
+    }
+
+    fn has_public_metrics(&self) -> bool {
+        self.config.http.public_metrics
+    }
+
+    fn message_limits(&self) -> MessageLimits {
+        super::settings::message_limits(&self.config)
     }
 
     fn loopback_users(&self) -> &[String] {

@@ -62,8 +62,6 @@ use events::{CatalogEvents, PeerEvents};
 use handle::{Node, Stage};
 pub use log::{LogLines, LogTap};
 
-/// Octets of a content header frame without the properties.
-const HEADER: usize = 20;
 /// How long clients may take to close their connections when the node stops.
 const CLOSE_CLIENTS: Duration = Duration::from_secs(5);
 /// How long clients wait at most for the policy file to be read at the start.
@@ -237,7 +235,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
 
     let routing = Arc::clone(&node.routes) as Arc<dyn Routing>;
     let queues = Arc::clone(&node) as Arc<dyn QueueAccess>;
-    let longest_properties = config.amqp.frame_max.as_usize().saturating_sub(HEADER);
+    let longest_properties = settings::message_limits(&config).properties;
     let leaders = shards.clone();
     let tell_arrived = move |arrived| leaders.transferred(arrived);
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, tell_arrived));

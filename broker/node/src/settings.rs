@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 use warren_amqp_server::connection;
 use warren_amqp_server::listener::Listener;
 use warren_amqp_server::tls;
+use warren_broker::local_publish::MessageLimits;
 use warren_config::Config;
 use warren_management::Encryption;
 use warren_membership::Timing;
@@ -46,6 +47,14 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
         confirm_timeout: told.confirm_timeout.micros(),
         ..warren_shard::Settings::default()
     }
+}
+
+/// The largest message that clients of any protocol may publish.
+pub(super) fn message_limits(config: &Config) -> MessageLimits {
+    /// Bytes of a content header frame besides the properties.
+    const FRAME_OVERHEAD: usize = 20;
+    let properties = config.amqp.frame_max.as_usize().saturating_sub(FRAME_OVERHEAD);
+    MessageLimits { body: config.amqp.max_message_size.get(), properties }
 }
 
 /// The settings of client connections, which may use this many sockets.

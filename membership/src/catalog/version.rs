@@ -17,7 +17,8 @@ use super::unclean::Takeover;
 /// log, and policies that trace messages. Version 4 adds pauses between retries, and publishes that
 /// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
-pub const VERSION: u32 = 7;
+/// Version 8 adds the owners of shovels and federation upstreams.
+pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
@@ -53,6 +54,12 @@ impl State {
     #[must_use]
     pub const fn resumes_sessions(&self) -> bool {
         self.version >= 7
+    }
+
+    /// Whether every node can read link parameters that record their owner.
+    #[must_use]
+    pub const fn records_link_owners(&self) -> bool {
+        self.version >= 8
     }
 
     /// Whether the arguments about retries are checked.

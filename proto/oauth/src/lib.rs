@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{DecodingKey, Validation, decode, decode_header};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use scopes::{Permission, Scope};
@@ -63,8 +64,8 @@ pub struct Settings {
     pub username_claims: Vec<String>,
 }
 
-/// What a token grants.
-#[derive(Clone, Debug, PartialEq)]
+/// What a token grants. Links store the grants of their owner, so the serialized form is stable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Grants {
     /// The user's name.
     pub user: String,

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// What scopes give permission for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Permission {
     /// Create and delete.
     Configure,
@@ -16,7 +17,7 @@ pub enum Permission {
 }
 
 /// `PERMISSION:VHOST/NAME` or `PERMISSION:VHOST/NAME/ROUTING-KEY`, each of the three a pattern.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     permission: Permission,
     vhost: Pattern,
@@ -26,10 +27,10 @@ pub struct Scope {
 }
 
 /// The texts between the wildcards (`*`) of a pattern. A text may have parts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Pattern(Vec<Vec<Part>>);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Part {
     Text(String),
     /// The virtual host that access is wanted to.

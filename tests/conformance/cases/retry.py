@@ -75,7 +75,7 @@ def checked(t: Trial):
     "back home": [["a", None], ["b", None]],
     "in part": [200, {"left": {}, "more": 0, "moved": 1}],
     "elsewhere": ["b"],
-    "what stays": [200, {"left": {"no header says in which queue it died": 1}, "more": 0, "moved": 1}],
+    "what stays": [200, {"left": {"the queue in which it died is not known": 1}, "more": 0, "moved": 1}],
     "is still there": ["alien"],
     "refused": [[404, "not_found"], [404, "not_found"], [400, "bad_request"]],
 })

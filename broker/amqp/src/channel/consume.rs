@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 use rand::distr::{Alphanumeric, SampleString};
-use warren_amqp::{Delivery, FieldTable, ShortStr, basic, with_long_header};
+use warren_amqp::{Delivery, FieldTable, ShortStr, basic};
 use warren_broker::arguments::from_wire;
 use warren_broker::clients::ConsumerReport;
 use warren_broker::direct;
 use warren_broker::operations::{Consuming, Granted};
-use warren_broker::routing::copies;
 use warren_queue_messages::ConsumerSpec;
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId, RemoteQueue};
@@ -21,7 +20,6 @@ use crate::connection::context::Context;
 use crate::connection::fault::Fault;
 
 /// The header that says how often a message was delivered before.
-const DELIVERY_COUNT: &str = "x-delivery-count";
 
 /// A consumer of this channel.
 #[derive(Debug)]
@@ -266,18 +264,9 @@ impl Channel {
         Ok(())
     }
 
-    /// Turns a stored message into the one that clients see: without hidden `BCC` keys, and with
-    /// the number of earlier deliveries if the queue counts them (as RabbitMQ's quorum queues do,
-    /// from the second delivery on).
+    /// Turns a stored message into the one that clients see.
     pub(super) fn prepare(&mut self, message: &mut Message, count: Option<u32>) {
-        if let Some(shown) = copies::shown(&message.properties) {
-            message.properties = shown;
-        }
-        let Some(count) = count.filter(|count| *count > 0) else { return };
-        // This cannot fail, because unreadable properties are refused when a message is published.
-        if let Ok(properties) = with_long_header(&message.properties, DELIVERY_COUNT, count.into(), &mut self.scratch) {
-            message.properties = properties;
-        }
+        warren_broker::delivery::prepare(message, count, &mut self.scratch);
     }
 
     /// Writes the message's position in its queue into its headers. Links of other sites identify

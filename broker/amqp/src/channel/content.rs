@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{Arguments as _, BASIC, ContentHeader, Method, Payload, basic};
+use warren_broker::operations::OperationError;
 
 use crate::connection::fault::Fault;
 
@@ -99,12 +100,8 @@ impl Incoming {
             ))
             .in_method(basic::Publish::ID));
         }
-        if body_size > max_size {
-            return Err(Fault::precondition_failed(format_args!(
-                "message size {body_size} is larger than configured max size {max_size}"
-            ))
-            .in_method(basic::Publish::ID));
-        }
+        OperationError::check_size("message", body_size, max_size)
+            .map_err(|error| Fault::from(error).in_method(basic::Publish::ID))?;
         if body_size == 0 {
             return Ok(Some(Command::Publish(Publish { method, properties, body: Bytes::new() })));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_amqp::{ReplyCode, Sequence, ShortStr, basic};
+use warren_amqp::{ReplyCode, ShortStr, basic};
 use warren_broker::direct::Address;
 use warren_broker::operations::{Destinations, Publishing};
 use warren_broker::routing::copies;
@@ -95,12 +95,8 @@ impl Channel {
         if ctx.firehose.is_some() {
             ctx.trace_publish(self.number, &message, &targets);
         }
-        ctx.replies.extend(replies.into_iter().map(|address| {
-            let shown = copies::shown(&message.properties);
-            let mut properties = shown.unwrap_or_else(|| message.properties.clone());
-            Sequence::take(&mut properties, &mut self.scratch);
-            (address, Message { properties, ..message.clone() })
-        }));
+        let reply = || Message { properties: copies::shown_unqueued(&message.properties), ..message.clone() };
+        ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
         let before = (self.confirms.waiting(), self.confirms.weight());
         let sequence = self.confirms.publish(&targets, message.weight() + OVERHEAD);
         if is_order && !targets.is_empty() {

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::{debug, info};
 use warren_amqp::{Arguments, FieldTable, Frame, Method, OutBuffer, PROTOCOL_HEADER, Payload, Value, connection};
 use warren_broker::auth::{self, Identity};
+use warren_broker::authorization::Principal;
 use warren_broker::clients::{Encryption, Introduction};
 use warren_broker::identity::LINK_PRODUCT;
 use warren_broker::refused;
@@ -111,12 +112,13 @@ impl Caller {
 }
 
 /// The other end of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) enum Peer {
     /// A client from outside, which has to log in.
     Client(Caller),
     /// One of the node's own links. It comes over a socket pair to which nobody else has access, so it needs no login.
-    Link,
+    /// It has the rights of its owner.
+    Link(Principal),
 }
 
 pub(super) async fn handshake<R, W>(
@@ -141,17 +143,17 @@ where
     let capabilities = Capabilities::of(&start_ok.client_properties);
     let (addresses, tls) = match &peer {
         Peer::Client(caller) => (Some((caller.address, caller.local)), caller.tls.clone()),
-        Peer::Link => (None, None),
+        Peer::Link(_) => (None, None),
     };
     let address = addresses.map(|(peer, _)| peer.ip().to_canonical());
-    let user = match peer {
+    let (principal, is_own_link) = match peer {
         Peer::Client(caller) => {
             let address = caller.address.ip();
             let user = authenticate(server, &start_ok, capabilities, caller).await?;
             server.early_links.met(&start_ok.client_properties, address);
-            Some(user)
+            (Principal::User(user), false)
         }
-        Peer::Link => None,
+        Peer::Link(owner) => (owner, true),
     };
 
     let settings = &server.settings;
@@ -175,9 +177,13 @@ where
     };
     let visitor = is_link(&start_ok.client_properties).then_some(Visitor { drained });
     let vhost = open.virtual_host.as_str();
-    let access = match user {
-        Some(user) => Access { visitor, ..Access::of(user, vhost) },
-        None => Access::link(vhost),
+    let access = match principal {
+        Principal::User(user) if !is_own_link => {
+            let mut access = Access::of(user, vhost);
+            access.visitor = visitor;
+            access
+        }
+        owner => Access::link(owner, vhost),
     };
     let name = connection_name(number, addresses);
     let entered = enter(server, number, &name, &access);
@@ -284,7 +290,7 @@ fn start(server: &AmqpServer, peer: &Peer) -> (connection::Start, bool) {
     let resumes = server.broker.catalog().resumes_sessions();
     let (certified, early_link) = match peer {
         Peer::Client(caller) => (caller.certified.is_some(), server.early_links.may_be(caller.address.ip())),
-        Peer::Link => (false, false),
+        Peer::Link(_) => (false, false),
     };
     let start = connection::Start {
         version_major: 0,
@@ -379,15 +385,10 @@ fn negotiated(field: &str, min: u32, max: u32, told: u32) -> Result<(), Fault> {
 fn enter(server: &AmqpServer, number: u64, name: &str, access: &Access) -> Result<ConnectionSlot, Fault> {
     let slot = server.registry.enter(&*server.broker, server.settings.max_connections, (number, name), access)?;
     let catalog = server.broker.catalog();
-    if !access.internal {
-        if !access.may_enter(&catalog) {
-            let Access { user, vhost, .. } = access;
-            return Err(Fault::not_allowed(format_args!("access to vhost '{vhost}' refused for user '{user}'")));
-        }
-        let (cluster, node) = (&server.settings.cluster_name, server.broker.process().node);
-        if let Some(whither) = access.turned_away(&catalog, cluster, node) {
-            return Err(Fault::new(warren_amqp::ReplyCode::ConnectionForced, whither));
-        }
+    access.check_vhost(&catalog).map_err(Fault::not_allowed)?;
+    let (cluster, node) = (&server.settings.cluster_name, server.broker.process().node);
+    if let Some(whither) = access.turned_away(&catalog, cluster, node) {
+        return Err(Fault::new(warren_amqp::ReplyCode::ConnectionForced, whither));
     }
     drop(catalog);
     Ok(slot)

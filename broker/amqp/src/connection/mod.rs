@@ -53,6 +53,7 @@ mod tests;
 
 use greeting::EarlyLinks;
 pub use handshake::Caller;
+use warren_broker::authorization::Principal;
 use warren_broker::ports::Broker;
 use warren_broker::tally::Tallies;
 
@@ -211,12 +212,18 @@ impl AmqpServer {
     }
 
     /// Serves one of the node's own links, which needs no login, until either side closes, or until
-    /// `stop`. The caller vouches for the other end. With `origins`, its publishes say which
-    /// message of another site they copy.
-    pub async fn serve_link(self: Arc<Self>, stream: UnixStream, origins: bool, stop: CancellationToken) {
+    /// `stop`. The link has the rights of `owner`, for whom the caller vouches. With `origins`, its
+    /// publishes say which message of another site they copy.
+    pub async fn serve_link(
+        self: Arc<Self>,
+        stream: UnixStream,
+        owner: Principal,
+        origins: bool,
+        stop: CancellationToken,
+    ) {
         let number = self.next_connection() | if origins { BRINGS_ORIGINS } else { 0 };
         let (reader, writer) = stream.into_split();
-        self.run(reader, writer, Peer::Link, number, stop).instrument(info_span!("link", number)).await;
+        self.run(reader, writer, Peer::Link(owner), number, stop).instrument(info_span!("link", number)).await;
     }
 
     fn next_connection(&self) -> u64 {

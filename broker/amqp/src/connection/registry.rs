@@ -88,18 +88,18 @@ impl Registry {
         (number, name): (u64, &str),
         access: &Access,
     ) -> Result<ConnectionSlot, Fault> {
-        let Access { user, vhost, internal, .. } = access;
+        let Access { user, vhost, .. } = access;
+        // The limits apply to clients, not to the node's own links.
+        let limited = !access.is_link();
         let (of_vhost, of_user) = {
             let catalog = broker.catalog();
             let of_vhost = catalog.vhost(vhost)?.limits.max_connections;
-            // The limits apply to clients, not to the node's own links.
-            let limited = !internal;
             let of_user = catalog.user(user).and_then(|user| user.limits.max_connections);
             (of_vhost.filter(|_| limited), of_user.filter(|_| limited))
         };
         let elsewhere = if of_vhost.or(of_user).is_some() { broker.usage_elsewhere() } else { Usage::default() };
         let mut open = self.open.lock();
-        if !internal && open.connections.len() >= max_connections {
+        if limited && open.connections.len() >= max_connections {
             return Err(Fault::not_allowed(format_args!(
                 "connection refused: node connection limit ({max_connections}) is reached"
             )));

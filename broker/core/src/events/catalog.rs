@@ -133,8 +133,7 @@ fn parameter(key: &ParameterKey) -> Vec<(&'static str, Value)> {
 }
 
 fn parameter_set(key: &ParameterKey, value: &str) -> Option<Event> {
-    // Parameters are checked to be JSON when they are set.
-    let value: Json = serde_json::from_str(value).unwrap_or_default();
+    let value = crate::owned::Owned::parse(value).value;
     if key.component == vhosts::COMPONENT {
         let metadata = serde_json::from_value(value).unwrap_or_default();
         return Some(Event::new("vhost.updated", vhost(&key.vhost, &metadata)));

@@ -1,33 +1,29 @@
-//! What a user may do in a vhost. The catalog says it, or the access token that the user has logged in
-//! with.
+//! A principal in one virtual host. Every operation takes an [`Access`], which asks the authorization
+//! point ([`crate::authorization`]) and words refusals as RabbitMQ does.
 
 use std::sync::Arc;
 
 use warren_membership::catalog::{Arguments, Resource, State, Value, Verb};
-use warren_oauth::{Grants, Permission};
+use warren_oauth::Grants;
 use warren_replication::types::NodeId;
 
 use super::OperationError;
 use crate::auth::Identity;
+use crate::authorization::{Action, DEFAULT_EXCHANGE, Principal, Tag, permits};
 use crate::{sites, standby};
 
-/// The name of the default exchange where permissions are checked.
-const DEFAULT_EXCHANGE: &str = "amq.default";
-
-/// On whose behalf a connection acts, and in which vhost.
+/// On whose behalf a connection or request acts, and in which virtual host.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// The user.
+    /// The user who logged in. Empty for the node's own links, which count against no user's limits.
     pub user: String,
-    /// What the user's access token grants, if it is not the catalog that knows the user.
-    pub grants: Option<Arc<Grants>>,
-    /// The vhost.
+    /// The virtual host.
     pub vhost: String,
-    /// The connection is one of the node's own links, not a client. Links may do everything,
-    /// because the user who set them up needed the permissions.
-    pub internal: bool,
     /// Set if the connection is a link of another multi-active site, which fetches that site's messages.
     pub visitor: Option<Visitor>,
+    /// The client's user, or the link's owner.
+    principal: Principal,
+    is_link: bool,
 }
 
 /// What another site's link was told when it connected.
@@ -38,36 +34,63 @@ pub struct Visitor {
 }
 
 impl Access {
-    /// The access of one of the node's own links.
+    /// The access of one of the node's own links, which has the rights of its owner.
     #[must_use]
-    pub fn link(vhost: &str) -> Self {
-        Self { user: String::new(), grants: None, vhost: vhost.to_owned(), internal: true, visitor: None }
+    pub fn link(owner: Principal, vhost: &str) -> Self {
+        Self { user: String::new(), vhost: vhost.to_owned(), visitor: None, principal: owner, is_link: true }
     }
 
-    /// The access of a user in a vhost.
+    /// The access of a user who has logged in.
     #[must_use]
     pub fn of(identity: Identity, vhost: &str) -> Self {
-        let Identity { name, grants } = identity;
-        Self { user: name, grants, vhost: vhost.to_owned(), internal: false, visitor: None }
+        let user = identity.name.clone();
+        Self { user, vhost: vhost.to_owned(), visitor: None, principal: Principal::User(identity), is_link: false }
     }
 
-    /// Whether the user has access to the vhost.
+    /// Whether this is one of the node's own links and not a client.
     #[must_use]
-    pub fn may_enter(&self, catalog: &State) -> bool {
-        match &self.grants {
-            None => self.internal || catalog.may_enter(&self.user, &self.vhost),
-            Some(grants) => catalog.vhost(&self.vhost).is_ok() && grants.may_enter(&self.vhost),
+    pub const fn is_link(&self) -> bool {
+        self.is_link
+    }
+
+    /// The grants of the access token that the client has logged in with. A link has no token that
+    /// could expire, even if its owner had one.
+    #[must_use]
+    pub fn token(&self) -> Option<&Grants> {
+        self.principal.grants().filter(|_| !self.is_link).map(|grants| &**grants)
+    }
+
+    /// Replaces the client's access token.
+    pub fn renew(&mut self, grants: Grants) {
+        self.principal = Principal::User(Identity { name: self.user.clone(), grants: Some(Arc::new(grants)) });
+    }
+
+    fn may(&self, catalog: &State, action: Action<'_>) -> bool {
+        permits(catalog, &self.principal, &self.vhost, action)
+    }
+
+    fn refused(&self, subject: impl std::fmt::Display) -> OperationError {
+        let user = self.principal.user().unwrap_or_default();
+        OperationError::AccessRefused(format!("access to {subject} refused for user '{user}'"))
+    }
+
+    /// Checks that the user may connect to the virtual host.
+    ///
+    /// # Errors
+    /// [`OperationError::AccessRefused`], with RabbitMQ's text.
+    pub fn check_vhost(&self, catalog: &State) -> Result<(), OperationError> {
+        match self.may(catalog, Action::Connect) {
+            true => Ok(()),
+            false => Err(self.refused(format_args!("vhost '{}'", self.vhost))),
         }
     }
 
-    fn may(&self, catalog: &State, verb: Verb, name: &str) -> bool {
-        match &self.grants {
-            None => self.internal || catalog.may(&self.user, &self.vhost, verb, name),
-            Some(grants) => {
-                let name = if name.is_empty() { DEFAULT_EXCHANGE } else { name };
-                grants.may(permission(verb), &self.vhost, name)
-            }
-        }
+    /// Checks that the user may publish to any queue by its name, through the default exchange.
+    ///
+    /// # Errors
+    /// [`OperationError::AccessRefused`], with RabbitMQ's text.
+    pub fn check_any_queue(&self, catalog: &State) -> Result<(), OperationError> {
+        self.check(catalog, Verb::Write, &self.exchange(""))
     }
 
     /// Checks that the user has this permission for the resource.
@@ -75,25 +98,21 @@ impl Access {
     /// # Errors
     /// [`OperationError::AccessRefused`], with RabbitMQ's text.
     pub fn check(&self, catalog: &State, verb: Verb, resource: &Resource) -> Result<(), OperationError> {
-        if self.may(catalog, verb, resource.name()) {
+        if self.may(catalog, Action::Use(verb, resource.name())) {
             return Ok(());
         }
         let shown = match resource {
             Resource::Exchange { vhost, name } if name.is_empty() => Resource::exchange(vhost, DEFAULT_EXCHANGE),
             other => other.clone(),
         };
-        Err(OperationError::AccessRefused(format!("access to {shown} refused for user '{}'", self.user)))
+        Err(self.refused(shown))
     }
 
     /// Whether the user may set another `user-id` in messages. Users with the tag `impersonator`
     /// may, and links, which forward the messages of others.
     #[must_use]
     pub fn may_impersonate(&self, catalog: &State) -> bool {
-        let tags = match &self.grants {
-            None => catalog.user(&self.user).map(|user| &user.tags),
-            Some(grants) => Some(&grants.tags),
-        };
-        self.internal || tags.is_some_and(|tags| tags.contains("impersonator"))
+        self.is_link || self.principal.has(catalog, Tag::Impersonator)
     }
 
     /// Why this node does not serve clients of the vhost, if it does not, and where they should
@@ -101,19 +120,19 @@ impl Access {
     /// links are always served, and drained sites serve the links of other sites.
     #[must_use]
     pub fn turned_away(&self, catalog: &State, cluster: &str, node: NodeId) -> Option<String> {
-        if !self.internal && standby::is_passive(catalog) {
+        if !self.is_link && standby::is_passive(catalog) {
             return Some(standby::TURNED_AWAY.to_owned());
         }
         let drained = sites::turned_away(catalog, cluster, &self.vhost);
         match self.visitor {
-            None if !self.internal && drained.is_some() => return drained,
+            None if !self.is_link && drained.is_some() => return drained,
             // A link fetches different messages from a drained site, so it has to start again.
             Some(told) if told.drained == drained.is_none() => {
                 return Some("whether this site is drained has changed: connect again".to_owned());
             }
             _ => {}
         }
-        let (group, primary) = catalog.turns_away(&self.vhost, node).filter(|_| !self.internal)?;
+        let (group, primary) = catalog.turns_away(&self.vhost, node).filter(|_| !self.is_link)?;
         let (vhost, policy) = (&self.vhost, &group.policy);
         let whither = match primary {
             Some(primary) => format!("connect to its primary '{}' at {}", primary.name, primary.addresses.amqp),
@@ -143,7 +162,7 @@ impl Access {
     /// Whether the user may not use all routing keys with the topic exchange.
     #[must_use]
     pub fn limits_topics(&self, catalog: &State, exchange: &str) -> bool {
-        self.grants.is_some() || catalog.topic_permissions(&self.user, &self.vhost, exchange).is_some()
+        self.principal.has_topic_permissions(catalog, &self.vhost, exchange)
     }
 
     /// Checks that the user may use this routing key with the topic exchange.
@@ -157,20 +176,10 @@ impl Access {
         exchange: &str,
         routing_key: &str,
     ) -> Result<(), OperationError> {
-        let may = match &self.grants {
-            None => {
-                let topics = catalog.topic_permissions(&self.user, &self.vhost, exchange);
-                topics.is_none_or(|topics| topics.allow(verb, routing_key))
-            }
-            Some(grants) => grants.may_use_key(permission(verb), &self.vhost, exchange, routing_key),
-        };
-        if may {
+        if self.may(catalog, Action::Route { verb, exchange, key: routing_key }) {
             return Ok(());
         }
-        let (shown, user) = (Resource::exchange(&self.vhost, exchange), &self.user);
-        Err(OperationError::AccessRefused(format!(
-            "access to topic '{routing_key}' in {shown} refused for user '{user}'"
-        )))
+        Err(self.refused(format_args!("topic '{routing_key}' in {}", self.exchange(exchange))))
     }
 
     /// A queue of this vhost.
@@ -183,14 +192,5 @@ impl Access {
     #[must_use]
     pub fn exchange(&self, name: &str) -> Resource {
         Resource::exchange(&self.vhost, name)
-    }
-}
-
-/// A permission by the name that scopes have for it.
-fn permission(verb: Verb) -> Permission {
-    match verb {
-        Verb::Configure => Permission::Configure,
-        Verb::Write => Permission::Write,
-        Verb::Read => Permission::Read,
     }
 }

@@ -1,7 +1,7 @@
 //! What users do, whatever protocol they speak. Each operation is checked against the user's
 //! permissions and the catalog. If it changes the catalog, the result is a command to propose.
 //!
-//! - `access.rs`: permissions
+//! - `access.rs`: a principal in one virtual host, which every operation needs
 //! - `topology.rs`: declaring, deleting, binding
 //! - `publish.rs`: where messages go; `routes.rs`: the cache of routes; `orders.rs`: publishes that
 //!   change delayed messages
@@ -43,6 +43,17 @@ pub enum OperationError {
 }
 
 impl OperationError {
+    /// Checks the size in bytes of a message's body (`message`) or of its `properties`.
+    ///
+    /// # Errors
+    /// [`OperationError::PreconditionFailed`], with RabbitMQ's text.
+    pub fn check_size(part: &str, size: u64, max_size: u64) -> Result<(), Self> {
+        if size <= max_size {
+            return Ok(());
+        }
+        Err(Self::PreconditionFailed(format!("{part} size {size} is larger than configured max size {max_size}")))
+    }
+
     /// Whether the reason is that something does not exist.
     #[must_use]
     pub const fn is_not_found(&self) -> bool {

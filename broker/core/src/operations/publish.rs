@@ -8,7 +8,6 @@ use tracing::debug;
 use warren_amqp::table::MAX_DEPTH;
 use warren_amqp::wire::WireError;
 use warren_amqp::{Properties, Sequence, ShortStr};
-use warren_membership::catalog::Verb;
 use warren_replication::types::QueueId;
 use warren_shard::{notify, order};
 
@@ -16,7 +15,7 @@ use super::{Access, OperationError, Routes, orders};
 use crate::direct::{self, Address};
 use crate::ports::CatalogAccess;
 use crate::routing::copies;
-use crate::sites;
+use crate::{first_death, sites};
 
 /// A message to publish, without its body.
 #[derive(Debug)]
@@ -65,6 +64,9 @@ struct Asks {
     notice: bool,
     /// The message may change what waits in a delayed-message exchange; see [`order`].
     order: bool,
+    /// The headers claim that the message has died before, and the publisher is not trusted with that;
+    /// see [`first_death`].
+    deaths: bool,
 }
 
 impl Publisher {
@@ -83,10 +85,13 @@ impl Publisher {
         let parsed = || Properties::parse(&properties).ok();
         let queues = routes.find(cluster, access, exchange, routing_key, parsed)?;
         if properties != self.checked || routes.renewals() != self.renewals {
-            let asks = check(&properties, access, || access.may_impersonate(&cluster.catalog()))?;
-            if asks.notice {
-                access.check(&cluster.catalog(), Verb::Write, &access.exchange(""))?;
+            let mut asks = check(&properties, access, || access.may_impersonate(&cluster.catalog()))?;
+            // Both kinds of header name a queue. A link's messages were written by others, so its own
+            // rights say nothing about them; links remove `x-notify` where it must not apply.
+            if asks.notice && !access.is_link() {
+                access.check_any_queue(&cluster.catalog())?;
             }
+            asks.deaths = asks.deaths && (access.is_link() || access.check_any_queue(&cluster.catalog()).is_err());
             (self.asks, self.renewals) = (asks, routes.renewals());
             // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
             // with flags, so the first ones never equal the empty initial value and are always checked.
@@ -100,9 +105,9 @@ impl Publisher {
             replies.extend(Address::parse(routing_key.as_bytes()));
         }
         let mut destinations = Destinations { queues, replies, properties };
-        if self.asks.reply || self.asks.copies || self.asks.notice {
+        if self.asks.reply || self.asks.copies || self.asks.notice || self.asks.deaths {
             let publishing = (exchange, routing_key, reply_to, from_site);
-            self.arrange(routes, access, publishing, &mut destinations)?;
+            self.arrange(routes, cluster, access, publishing, &mut destinations)?;
         }
         if from_site {
             destinations.queues = without_site_links(cluster, destinations.queues);
@@ -114,6 +119,7 @@ impl Publisher {
     fn arrange(
         &self,
         routes: &Routes,
+        cluster: &dyn CatalogAccess,
         access: &Access,
         (exchange, routing_key, reply_to, from_site): (&ShortStr, &ShortStr, Option<Address>, bool),
         destinations: &mut Destinations,
@@ -121,6 +127,11 @@ impl Publisher {
         let mut parsed = parse(&destinations.properties)?;
         if self.asks.reply {
             parsed = parse(&addressed(&parsed, reply_to)?)?;
+        }
+        if self.asks.deaths {
+            let mut distrusted = parsed.to_builder();
+            distrusted.headers = distrusted.headers.as_ref().map(first_death::distrust);
+            parsed = parse(&distrusted.encode())?;
         }
         destinations.properties = copies::kept(&parsed);
         // A message from another site's queue was already routed by these keys there.
@@ -135,7 +146,7 @@ impl Publisher {
         let keys: Vec<&str> = std::iter::once(routing_key.as_str())
             .chain(selected.iter().filter_map(|key| std::str::from_utf8(key).ok()))
             .collect();
-        destinations.queues = routes.find_all(access, exchange, &keys, &parsed)?;
+        destinations.queues = routes.find_all(cluster, access, exchange, &keys, &parsed)?;
         Ok(())
     }
 }
@@ -197,13 +208,15 @@ fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> 
         _ => {}
     }
     Sequence::read(properties.as_bytes()).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
-    let wish = properties.headers().map(|headers| notify::read(&headers)).transpose();
+    let headers = properties.headers();
+    let wish = headers.as_ref().map(notify::read).transpose();
     let wish = wish.map_err(|text| OperationError::PreconditionFailed(text.to_owned()))?;
     Ok(Asks {
         reply: properties.reply_to().is_some_and(|queue| queue == direct::QUEUE),
         copies: copies::are_asked_for(&properties),
         notice: wish.flatten().is_some(),
         order: order::is_likely(properties.as_bytes()),
+        deaths: headers.is_some_and(|headers| headers.iter().any(|(name, _)| first_death::is_claimed_by(&name))),
     })
 }
 

@@ -155,17 +155,25 @@ impl Routes {
     }
 
     /// The queues that a publish with several routing keys reaches. Call [`Routes::find`] first,
-    /// which checks the user's permissions.
+    /// which checks the permission for the exchange.
     ///
     /// # Errors
-    /// The exchange was deleted meanwhile.
+    /// The user may not use one of the routing keys, or the exchange was deleted meanwhile.
     pub(super) fn find_all(
         &self,
+        cluster: &dyn CatalogAccess,
         access: &Access,
         exchange: &ShortStr,
         routing_keys: &[&str],
         properties: &Properties,
     ) -> Result<Arc<[QueueId]>, OperationError> {
+        // A full cache was emptied by `find`; then the catalog has to tell.
+        if self.exchanges.get(exchange.as_bytes()).is_none_or(|known| known.limits_topics) {
+            let (catalog, name) = (cluster.catalog(), exchange.as_str());
+            if catalog.exchange(&access.vhost, name)?.kind == ExchangeKind::Topic {
+                routing_keys.iter().try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
+            }
+        }
         let found = self.routing.route(&access.vhost, exchange.as_str(), routing_keys, Some(properties));
         let found = found.ok_or_else(|| Refusal::NotFound(Resource::exchange(&access.vhost, exchange.as_str())))?;
         Ok(found.into())

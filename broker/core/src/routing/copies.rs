@@ -5,14 +5,15 @@
 //! So stored messages keep their `BCC`, and an otherwise unused bit of the property flags marks
 //! them. To find out whether something must be hidden from a client, only that bit is checked. The
 //! same mark tells a queue's leader that a publisher wants to hear of its message
-//! ([`warren_shard::notify`]).
+//! ([`warren_shard::notify`]), and covers the hidden record of a message's first death.
 
-use bytes::Bytes;
-use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+use bytes::{Bytes, BytesMut};
+use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
 use warren_replication::message::{is_marked, marked};
 use warren_shard::notify;
 
 use crate::arguments::value_from_wire;
+use crate::first_death;
 
 const CC: &str = "CC";
 const BCC: &str = "BCC";
@@ -67,9 +68,14 @@ pub fn is_one(header: &[u8]) -> bool {
     header == CC.as_bytes() || header == BCC.as_bytes()
 }
 
+/// Whether clients never see this header.
+fn is_hidden(header: &[u8]) -> bool {
+    header == BCC.as_bytes() || header == first_death::HEADER.as_bytes()
+}
+
 /// Whether messages with these headers are marked.
 fn are_special(headers: &FieldTable) -> bool {
-    headers.iter().any(|(name, _)| name == BCC || name == notify::HEADER)
+    headers.iter().any(|(name, _)| is_hidden(&name) || name == notify::HEADER)
 }
 
 /// The properties to store for a message from a client. If the client has set the mark itself, it is removed.
@@ -98,8 +104,17 @@ pub fn shown(properties: &Bytes) -> Option<Bytes> {
         return None;
     }
     let parsed = Properties::parse(properties).ok()?;
-    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| name != BCC).collect());
+    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| !is_hidden(name)).collect());
     Some(PropertiesBuilder { headers, ..parsed.to_builder() }.encode())
+}
+
+/// The properties to show of a message that has passed no queue, such as a direct reply or a traced
+/// publish. These still have the publisher's session, which a queue would have removed.
+#[must_use]
+pub fn shown_unqueued(properties: &Bytes) -> Bytes {
+    let mut properties = shown(properties).unwrap_or_else(|| properties.clone());
+    Sequence::take(&mut properties, &mut BytesMut::new());
+    properties
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use warren_queue::{DeadLetter, Reason};
 use warren_replication::message::Message;
 use warren_shard::notify;
 
+use crate::first_death;
 use crate::routing::copies;
 
 const X_DEATH: &str = "x-death";
@@ -41,10 +42,9 @@ pub(super) fn of(
 
     // `BCC` keys are left out, although the message may be routed by them again.
     let keys = std::iter::once(message.routing_key.clone()).chain(copies::visible_keys(&headers).unwrap_or_default());
-    let queue = Value::LongStr(Bytes::copy_from_slice(queue.as_bytes()));
     let mut death: Fields = vec![
         (name(REASON), Value::from(reason.as_str())),
-        (name(QUEUE), queue),
+        (name(QUEUE), Value::text(queue)),
         (name("time"), Value::Timestamp(time)),
         (name("exchange"), Value::LongStr(message.exchange.clone())),
         (name("routing-keys"), Value::Array(keys.map(Value::LongStr).collect())),
@@ -54,6 +54,7 @@ pub(super) fn of(
 
     let mut fields: Fields = headers.iter().collect();
     enter(&mut fields, death);
+    first_death::record(&mut fields, queue, message);
     // The publisher has heard of it, and `x-death` tells the rest.
     fields.retain(|(name, _)| !notify::is_one(name));
     if to.routing_key.is_some() {

@@ -3,6 +3,7 @@
 //! repeating this after an interruption doubles nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
@@ -12,6 +13,8 @@ use bytes::BytesMut;
 use tokio_stream::StreamExt;
 use warren_broker::backup::{Record, Saved, decode, take};
 use warren_broker::local_channel::{LocalChannel, Outcome};
+use warren_broker::local_publish::check_alarms;
+use warren_broker::ports::Broker;
 use warren_membership::catalog::State;
 use warren_membership::clock;
 use warren_replication::message::{Message, marked};
@@ -19,7 +22,7 @@ use warren_replication::ranges::RangeSet;
 use warren_replication::types::{Offset, QueueId, RemoteQueue};
 use warren_shard::{delay, origin};
 
-use crate::access::{Administrator, User};
+use crate::access::User;
 use crate::fields::{Field, Kind, Query, must};
 use crate::local::{DOWN, ask_each};
 use crate::model::Restored;
@@ -71,11 +74,7 @@ fn home(query: &Query, vhost: &str, name: &str) -> Result<RemoteQueue, ApiError>
 }
 
 /// This node's answer to another one; `null` unless it leads the queue.
-pub(crate) async fn brought(
-    _: User,
-    Shared(api): Shared<Api>,
-    uri: Uri,
-) -> Result<Json<Option<Vec<(u64, u64)>>>, ApiError> {
+pub(crate) async fn brought(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<Option<Vec<(u64, u64)>>>, ApiError> {
     let query = Query::parse(uri.query());
     let (vhost, name) = (query.said("vhost").unwrap_or_default(), query.said("name").unwrap_or_default());
     let (target, home) = (find(&api.cluster.catalog(), vhost, name)?, home(&query, vhost, name)?);
@@ -111,7 +110,7 @@ async fn known(
 }
 
 pub(crate) async fn restore(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path((vhost, name)): Path<(String, String)>,
     uri: Uri,
@@ -121,6 +120,7 @@ pub(crate) async fn restore(
     let target = find(&api.cluster.catalog(), &vhost, &name)?;
     let known = known(&api, &user, &uri, (&vhost, &name), (target.queue, home)).await?;
     let mut restoring = Restoring {
+        broker: api.cluster.clone(),
         channel: LocalChannel::restoring(api.cluster.clone()),
         target,
         home,
@@ -154,6 +154,7 @@ pub(crate) async fn restore(
 }
 
 struct Restoring {
+    broker: Arc<dyn Broker>,
     channel: LocalChannel,
     target: Target,
     home: RemoteQueue,
@@ -199,6 +200,7 @@ impl Restoring {
         if offsets.is_empty() || self.told.refused.is_some() {
             return Ok(());
         }
+        check_alarms(&*self.broker)?;
         let queue = self.target.queue;
         let messages = messages.into_iter().map(|message| (vec![queue], message)).collect();
         let outcomes = self.channel.publish_each(messages).await;

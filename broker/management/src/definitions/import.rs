@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 use tokio::task::JoinSet;
+use warren_broker::authorization::Principal;
 use warren_broker::hashes;
+use warren_broker::owned::Owned;
 use warren_broker::passwords::hash;
 use warren_broker::ports::ProposalError;
 use warren_broker::vhosts::Metadata;
@@ -440,6 +442,8 @@ impl Draft {
         if is_operators(&row) {
             return Ok(());
         }
+        let owner = row.get("owner").cloned().map(serde_json::from_value::<Principal>).transpose();
+        let owner = owner.map_err(|error| ApiError::bad_request(format!("invalid `owner`: {error}")))?;
         let (vhost, body) = (self.vhost(&row)?, Body::of(row, PARAMETER)?);
         let (component, value) = (body.text_or_empty("component"), body.any("value"));
         if component == parameters::VHOST_LIMITS {
@@ -448,7 +452,10 @@ impl Draft {
         }
         let key = ParameterKey { component: component.to_owned(), vhost, name: body.text_or_empty("name").to_owned() };
         warren_links::check(&self.cluster, &key, &value).map_err(ApiError::bad_request)?;
-        let value = value.to_string();
+        // An unchanged link keeps its owner. A new one without an owner is the operator's, like the file.
+        let current = self.trial.parameters().get(&key).map(Owned::parse).filter(|current| current.value == value);
+        let owner = owner.or_else(|| current.map_or(Some(Principal::Operator), |current| current.owner));
+        let value = Owned { owner, value }.to_stored(&self.trial);
         if self.trial.parameters().get(&key) != Some(value.as_str()) {
             self.try_out(place, Command::SetParameter { key, value });
         }

@@ -24,7 +24,7 @@ use serde_json::Value;
 use warren_broker::events;
 use warren_membership::catalog::State;
 
-use crate::access::Administrator;
+use crate::access::User;
 use crate::dialect::wants_warrens;
 use crate::fields::{Field, Kind, Query, may};
 use crate::listing::document;
@@ -60,12 +60,11 @@ pub(crate) fn all(catalog: &State, name: &str, version: &str) -> Value {
     export::export(catalog, name, version, None)
 }
 
-pub(crate) async fn export(_: Administrator, Shared(api): Shared<Api>, uri: Uri) -> Response {
+pub(crate) async fn export(Shared(api): Shared<Api>, uri: Uri) -> Response {
     exported(&api, None, &uri)
 }
 
 pub(crate) async fn export_vhost(
-    _: Administrator,
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
     uri: Uri,
@@ -128,7 +127,7 @@ async fn imported(
 }
 
 pub(crate) async fn import(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     uri: Uri,
     headers: HeaderMap,
@@ -138,7 +137,7 @@ pub(crate) async fn import(
 }
 
 pub(crate) async fn import_vhost(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     Path(vhost): Path<String>,
     uri: Uri,

@@ -61,6 +61,9 @@ pub struct ClusterView {
     pub outage: Option<String>,
     /// All nodes, by name.
     pub nodes: Vec<NodeRow>,
+    /// Shovels and upstreams without an owner that reach another virtual host with the operator's rights.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unowned_links: Vec<String>,
 }
 
 /// One node of the cluster.
@@ -375,6 +378,9 @@ pub struct LinkRow {
     /// `dynamic`: defined by a runtime parameter; `static`: defined by the policy file.
     #[serde(rename = "type")]
     pub origin: String,
+    /// The user whose rights it has; `None` if it has the operator's.
+    #[serde(default)]
+    pub owner: Option<String>,
     /// The node that runs it.
     pub node: String,
     /// `starting`, `running`, `idle`, `blocked`, `waiting` or `terminated`.

@@ -43,16 +43,6 @@ pub(crate) fn check_node(api: &Api, body: &Body) -> Result<(), ApiError> {
     }
 }
 
-/// Checks that the vhost exists and that the user may access it, before something is created there.
-/// RabbitMQ has its own error for these requests if the vhost does not exist.
-pub(crate) fn enter_to_change(api: &Api, user: &User, vhost: &str) -> Result<(), ApiError> {
-    let catalog = api.cluster.catalog();
-    if catalog.vhost(vhost).is_err() {
-        return Err(ApiError::not_found("vhost_not_found"));
-    }
-    user.enter(&catalog, vhost)
-}
-
 pub(crate) async fn declare(
     user: User,
     Shared(api): Shared<Api>,
@@ -60,7 +50,6 @@ pub(crate) async fn declare(
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let body = Body::read(&bytes, DECLARE)?;
-    enter_to_change(&api, &user, &vhost)?;
     check_node(&api, &body)?;
     let declared = make(&api, &user, &vhost, &name, &body).await?;
     Ok(if declared { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
@@ -93,7 +82,6 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
 /// Finds a queue, and checks that the user has this permission for it.
 fn find(api: &Api, user: &User, vhost: &str, name: &str, verb: Verb) -> Result<QueueId, ApiError> {
     let catalog = api.cluster.catalog();
-    user.enter(&catalog, vhost)?;
     catalog.queue_named(vhost, name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
     let access = user.access(vhost);
     Ok(Operations { catalog: &catalog, access: &access, owner: User::owner(api) }.queue(name, Some(verb))?)

@@ -62,7 +62,7 @@ pub(crate) struct Listings {
 /// One value for each queue, by its id. Zeros are left out.
 type Measures = BTreeMap<u64, f64>;
 
-pub(crate) async fn local(_: User, Shared(api): Shared<Api>, uri: Uri) -> Response {
+pub(crate) async fn local(Shared(api): Shared<Api>, uri: Uri) -> Response {
     let query = Query::parse(uri.query());
     if let Some(measure) = query.text("measure").and_then(shown::measure) {
         return document(json_of(measured_here(&api, measure).await).await);
@@ -257,7 +257,6 @@ pub(crate) async fn of_vhost(
     uri: Uri,
     list: Listing,
 ) -> Result<Response, ApiError> {
-    user.enter(&api.cluster.catalog(), &vhost)?;
     answer(&api, &user, Some(&vhost), &Query::parse(uri.query()), &list).await
 }
 
@@ -408,7 +407,6 @@ pub(crate) async fn one(
 ) -> Result<Response, ApiError> {
     let id = {
         let catalog = api.cluster.catalog();
-        user.enter(&catalog, &vhost)?;
         catalog.queue_named(&vhost, &name).map_err(|refusal| ApiError::missing(refusal.to_string()))?.0
     };
     let detail = Detail::of(&Query::parse(uri.query()));

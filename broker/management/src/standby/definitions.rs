@@ -18,7 +18,6 @@ use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use super::remote::{decode, encode};
 use super::site::{Pair, may_copy};
 use super::{DEFINITIONS, conflict};
-use crate::access::Administrator;
 use crate::definitions::current;
 use crate::{Api, ApiError, parameters, policies};
 
@@ -190,7 +189,7 @@ fn difference(catalog: &State, own: &Definitions, wanted: &Definitions) -> Vec<V
 }
 
 /// The active site's answer.
-pub(super) async fn show(_: Administrator, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn show(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
     let Question { cluster, version, own_policies, digest } = decode(&body)?;
     may_copy(&api, cluster)?;
     if version < api.cluster.catalog().version() {

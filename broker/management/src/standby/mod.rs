@@ -19,12 +19,11 @@ mod switching;
 
 use std::time::{Duration, Instant};
 
-use axum::extract::{Request, State as Shared};
 use axum::http::StatusCode;
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::http::request::Parts;
 use warren_broker::standby::{Role, is_passive};
 
+use crate::access::{ADMINISTRATOR, MONITORING, PEER_ADMINISTRATOR, PEER_MONITORING};
 use crate::operations::Operations;
 use crate::{Api, ApiError};
 use progress::Task;
@@ -59,31 +58,46 @@ const COPIED: [&str; 10] = [
 
 pub(crate) fn routes(operations: Operations) -> Operations {
     operations
-        .get(STANDBY, "Whether this site is active or a standby, and how far behind", progress::show)
-        .put(STANDBY, "Makes this site the standby of another one", switching::follow)
+        .get(STANDBY, MONITORING, "Whether this site is active or a standby, and its lag", progress::show)
+        .put(STANDBY, ADMINISTRATOR, "Makes this site the standby of another one", switching::follow)
         .body(switching::FOLLOW)
-        .delete(STANDBY, "Makes this site active, and leaves the other one as it is", switching::detach)
-        .post(TAKE_OVER, "Makes this site active, and the other one its standby", switching::take_over)
+        .delete(STANDBY, ADMINISTRATOR, "Makes this site active without changing the other one", switching::detach)
+        .post(TAKE_OVER, ADMINISTRATOR, "Makes this site active and the other one its standby", switching::take_over)
         .body(switching::FORCE)
-        .post("/api/standby/give-back", "Has the site take over that was active before", switching::give_back)
-        .put(STEP_DOWN, "For a standby that takes over: turns clients away", switching::step_down)
-        .delete(STEP_DOWN, "For a standby that could not take over: serves again", switching::resume)
-        .post(CHANGES, "For a standby: what its queues lack", source::changes)
-        .post(DEFINITIONS, "For a standby: the definitions, if its own differ", definitions::show)
-        .post(source::LOCAL, "For the other nodes: what a standby lacks of queues led here", source::local)
-        .get(progress::LOCAL, "For the other nodes: how far queues led here are behind", progress::local)
+        .post(
+            "/api/standby/give-back",
+            ADMINISTRATOR,
+            "Makes the previously active site take over",
+            switching::give_back,
+        )
+        .put(
+            STEP_DOWN,
+            ADMINISTRATOR,
+            "For a standby that takes over: rejects this site's clients",
+            switching::step_down,
+        )
+        .delete(
+            STEP_DOWN,
+            ADMINISTRATOR,
+            "For a standby whose takeover failed: serves clients again",
+            switching::resume,
+        )
+        .post(CHANGES, ADMINISTRATOR, "For a standby: the messages that its queues lack", source::changes)
+        .post(DEFINITIONS, ADMINISTRATOR, "For a standby: the definitions, if its own differ", definitions::show)
+        .post(source::LOCAL, PEER_ADMINISTRATOR, "Internal: what a standby lacks of this node's queues", source::local)
+        .get(progress::LOCAL, PEER_MONITORING, "Internal: the standby lag of this node's queues", progress::local)
 }
 
 /// Refuses changes that would make a standby differ from the active site.
-pub(crate) async fn guard(Shared(api): Shared<Api>, request: Request, next: Next) -> Response {
-    let path = request.uri().path().strip_prefix("/api/").unwrap_or_default();
+pub(crate) fn check_request(api: &Api, request: &Parts) -> Result<(), ApiError> {
+    let path = request.uri.path().strip_prefix("/api/").unwrap_or_default();
     // Actions concern this site's own replicas of a queue.
     let is_action = path.split('/').nth(3) == Some("actions");
-    let changes = !request.method().is_safe() && !is_action && COPIED.iter().any(|kind| path.starts_with(kind));
+    let changes = !request.method.is_safe() && !is_action && COPIED.iter().any(|kind| path.starts_with(kind));
     if (changes || path.starts_with("aliveness-test")) && is_passive(&api.cluster.catalog()) {
-        return conflict("this site is a standby: do this at the active site").into_response();
+        return Err(conflict("this site is a standby: do this at the active site"));
     }
-    next.run(request).await
+    Ok(())
 }
 
 fn conflict(reason: impl Into<String>) -> ApiError {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use warren_replication::types::QueueId;
 
 use super::site::Site;
-use crate::access::Monitor;
+use crate::access::User;
 use crate::local::ask_all;
 use crate::model::{Role, SiteName, StandbyLag, StandbyView};
 use crate::{Api, parameters};
@@ -74,7 +74,7 @@ pub(crate) fn lag_here(api: &Api) -> Option<StandbyLag> {
     (role == Role::Standby).then(|| here(api).0.lag)
 }
 
-pub(super) async fn local(_: Monitor, Shared(api): Shared<Api>) -> Json<(Comparison, Vec<String>)> {
+pub(super) async fn local(Shared(api): Shared<Api>) -> Json<(Comparison, Vec<String>)> {
     Json(here(&api))
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn overall(api: &Api, authorization: &str) -> Overall {
     Overall { lag, is_level: catalog.queues().all(|(id, _)| level.contains(&id)), problems }
 }
 
-pub(super) async fn show(user: Monitor, Shared(api): Shared<Api>) -> Json<StandbyView> {
+pub(super) async fn show(user: User, Shared(api): Shared<Api>) -> Json<StandbyView> {
     let Site { role, epoch, other, forced, .. } = Site::of(&api.cluster.catalog());
     let overall = if other.is_some() { Some(overall(&api, &user.authorization).await) } else { None };
     let site = SiteName { name: parameters::cluster_name(&api), number: api.cluster.cluster_number() };

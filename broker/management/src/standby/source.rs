@@ -17,7 +17,7 @@ use warren_shard::standby::Contents;
 
 use super::remote::{decode, encode};
 use super::site::may_copy;
-use crate::access::Administrator;
+use crate::access::User;
 use crate::{Api, ApiError, backup, local as others};
 
 pub(super) const LOCAL: &str = "/api/local/standby/changes";
@@ -66,7 +66,7 @@ struct Wanted {
     is_room: bool,
 }
 
-pub(super) async fn changes(user: Administrator, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn changes(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
     let Question { cluster, copies } = decode(&body)?;
     if copies.len() > PAGE {
         return Err(ApiError::bad_request(format!("ask about {PAGE} queues at most")));
@@ -115,7 +115,7 @@ async fn ask(api: &Api, authorization: &str, node: NodeId, wanted: Vec<Wanted>) 
     decode(&answer).ok()
 }
 
-pub(super) async fn local(_: Administrator, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn local(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
     encode(&here(&api, decode(&body)?).await.unwrap_or_default())
 }
 

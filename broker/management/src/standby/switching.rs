@@ -14,7 +14,7 @@ use super::progress::{Overall, overall};
 use super::remote::Remote;
 use super::site::{Other, Pair, Site, may_copy};
 use super::{SOON, STANDBY, STEP_DOWN, TAKE_OVER, conflict, definitions};
-use crate::access::{Administrator, User};
+use crate::access::User;
 use crate::fields::{Field, Kind, may, must};
 use crate::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 use crate::{Api, ApiError, body, in_time};
@@ -52,7 +52,7 @@ fn names_us(api: &Api, view: &StandbyView) -> bool {
     view.other.as_ref().is_some_and(|other| other.number == api.cluster.cluster_number())
 }
 
-pub(super) async fn follow(user: Administrator, Shared(api): Shared<Api>, bytes: Bytes) -> Result<Json<()>, ApiError> {
+pub(super) async fn follow(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<Json<()>, ApiError> {
     let Follow { access, discard, own_policies } = body(&bytes)?;
     if access.nodes.iter().any(|node| node.contains('@')) {
         return Err(ApiError::bad_request("give user and password beside the addresses, not in them"));
@@ -89,16 +89,12 @@ pub(super) async fn follow(user: Administrator, Shared(api): Shared<Api>, bytes:
     site.change(&api, &user.name, standby).await.map(Json)
 }
 
-pub(super) async fn detach(user: Administrator, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(super) async fn detach(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
     let site = Site::of(&api.cluster.catalog());
     site.change(&api, &user.name, Site { epoch: site.epoch, ..Site::default() }).await.map(Json)
 }
 
-pub(super) async fn step_down(
-    user: Administrator,
-    Shared(api): Shared<Api>,
-    bytes: Bytes,
-) -> Result<Json<()>, ApiError> {
+pub(super) async fn step_down(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<Json<()>, ApiError> {
     let StepDown { cluster, epoch } = body(&bytes)?;
     may_copy(&api, cluster)?;
     let site = Site::of(&api.cluster.catalog());
@@ -110,7 +106,7 @@ pub(super) async fn step_down(
     in_time(api.cluster.catch_up()).await.map(Json)
 }
 
-pub(super) async fn resume(user: Administrator, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(super) async fn resume(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
     let site = Site::of(&api.cluster.catalog());
     if site.role == Role::SteppedDown {
         site.change(&api, &user.name, Site { role: Role::Active, ..site.clone() }).await?;
@@ -120,7 +116,7 @@ pub(super) async fn resume(user: Administrator, Shared(api): Shared<Api>) -> Res
 
 /// The answer is the last known lag if the takeover was forced.
 pub(super) async fn take_over(
-    user: Administrator,
+    user: User,
     Shared(api): Shared<Api>,
     bytes: Bytes,
 ) -> Result<Json<Option<StandbyLag>>, ApiError> {
@@ -199,7 +195,7 @@ async fn catch_up(pair: Pair<'_>, user: &User, is_enough: fn(bool, &Overall) -> 
     }
 }
 
-pub(super) async fn give_back(_: Administrator, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(super) async fn give_back(Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
     let site = Site::of(&api.cluster.catalog());
     let other = site.other.filter(|_| site.role != Role::Standby);
     let other = other.ok_or_else(|| conflict("this site has not taken over from another one"))?;

@@ -146,7 +146,7 @@ where
         };
         let mut ticks = tokio::time::interval_at(Instant::now() + tick, tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let expires = opened.access.grants.as_deref().map(expiry);
+        let expires = opened.access.token().map(expiry);
         let ctx = Context {
             process: server.broker.process(),
             connection: number,
@@ -402,7 +402,7 @@ where
                 Ok(())
             }
             Payload::Method(Method::ConnectionUpdateSecret(update)) => {
-                if self.ctx.access.grants.is_none() {
+                if self.ctx.access.token().is_none() {
                     // Passwords do not expire, so as in RabbitMQ there is nothing to update.
                     self.ctx.reply(0, false, &connection::UpdateSecretOk);
                     return Ok(());
@@ -427,8 +427,8 @@ where
         let why = match renewed {
             Ok(grants) if grants.user == access.user => {
                 self.expires = Some(expiry(&grants));
-                access.grants = Some(Arc::new(grants));
-                let may_enter = access.may_enter(&self.ctx.server.broker.catalog());
+                access.renew(grants);
+                let may_enter = access.check_vhost(&self.ctx.server.broker.catalog()).is_ok();
                 (!may_enter).then(|| format!("it gives no access to vhost '{}'", access.vhost))
             }
             Ok(grants) => Some(format!("it is for user '{}'", grants.user)),
@@ -463,7 +463,7 @@ where
 
     fn on_tick(&mut self) -> Result<(), End> {
         let now = Instant::now();
-        if let (Some(grants), true) = (&self.ctx.access.grants, self.expires.is_some_and(|at| at <= now)) {
+        if let (Some(grants), true) = (self.ctx.access.token(), self.expires.is_some_and(|at| at <= now)) {
             if grants.is_over() {
                 return Err(Fault::new(ReplyCode::ConnectionForced, "the access token has expired").into());
             }

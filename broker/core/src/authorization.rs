@@ -1,0 +1,192 @@
+//! The authorization point. Every protocol, HTTP route and link asks [`permits`] whether a principal
+//! may perform an action in a virtual host. No other code reads permissions or token scopes.
+//!
+//! `docs/security.md` states the rules for operators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use warren_membership::catalog::{State, Verb};
+use warren_oauth::{Grants, Permission};
+
+use crate::auth::Identity;
+
+/// The name under which permissions refer to the default exchange.
+pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
+
+/// The party whose rights an operation has. Link parameters store it, so its JSON form is stable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Principal {
+    /// The cluster's operator, who owns policy files and imported definitions and may do everything.
+    Operator,
+    /// A user of the catalog, or the bearer of an access token.
+    User(Identity),
+}
+
+/// A user tag that grants rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tag {
+    /// Uses the HTTP API in the user's own virtual hosts. The next three tags include it.
+    Management,
+    /// Reads statistics of all virtual hosts and nodes.
+    Monitoring,
+    /// Sets policies and parameters in the user's own virtual hosts.
+    Policymaker,
+    /// Manages the cluster. Includes the tags above.
+    Administrator,
+    /// Publishes with the `user-id` of other users. No other tag includes it.
+    Impersonator,
+}
+
+impl Tag {
+    /// The tags that grant this one, by name. The first is its own name.
+    #[must_use]
+    pub const fn granted_by(self) -> &'static [&'static str] {
+        match self {
+            Self::Management => &["management", "policymaker", "monitoring", "administrator"],
+            Self::Monitoring => &["monitoring", "administrator"],
+            Self::Policymaker => &["policymaker", "administrator"],
+            Self::Administrator => &["administrator"],
+            Self::Impersonator => &["impersonator"],
+        }
+    }
+
+    /// Whether a user with these tags has this one.
+    #[must_use]
+    pub fn is_among(self, tags: &BTreeSet<String>) -> bool {
+        self.granted_by().iter().any(|name| tags.contains(*name))
+    }
+}
+
+/// An action in a virtual host, with the resource that it concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action<'a> {
+    /// Open a connection.
+    Connect,
+    /// Read statistics and topology. This is the only action that the `monitoring` tag widens.
+    Observe,
+    /// Read policies and parameters, or request a change, over HTTP. Changes to queues and
+    /// exchanges need [`Action::Use`] as well.
+    Manage,
+    /// Configure, write to or read from the queue or exchange with this name.
+    Use(Verb, &'a str),
+    /// Publish or bind with a routing key on a topic exchange.
+    Route {
+        /// `Write` to publish, `Read` to bind.
+        verb: Verb,
+        /// The topic exchange.
+        exchange: &'a str,
+        /// The routing key.
+        key: &'a str,
+    },
+}
+
+/// Whether the principal may perform the action in the virtual host, according to the current catalog.
+#[must_use]
+pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Action<'_>) -> bool {
+    let Principal::User(Identity { name: user, grants }) = principal else { return true };
+    let has_tag_or_access =
+        |tag: Tag| principal.has(catalog, tag) || permits(catalog, principal, vhost, Action::Connect);
+    match (action, grants) {
+        (Action::Observe, _) => has_tag_or_access(Tag::Monitoring),
+        (Action::Manage, _) => has_tag_or_access(Tag::Administrator),
+        (Action::Connect, None) => catalog.may_enter(user, vhost),
+        (Action::Connect, Some(grants)) => catalog.vhost(vhost).is_ok() && grants.may_enter(vhost),
+        (Action::Use(verb, name), None) => catalog.may(user, vhost, verb, name),
+        (Action::Use(verb, name), Some(grants)) => {
+            grants.may(permission(verb), vhost, if name.is_empty() { DEFAULT_EXCHANGE } else { name })
+        }
+        (Action::Route { verb, exchange, key }, None) => {
+            catalog.topic_permissions(user, vhost, exchange).is_none_or(|topics| topics.allow(verb, key))
+        }
+        (Action::Route { verb, exchange, key }, Some(grants)) => {
+            grants.may_use_key(permission(verb), vhost, exchange, key)
+        }
+    }
+}
+
+impl Principal {
+    /// The user's name; `None` for the operator.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::Operator => None,
+            Self::User(identity) => Some(&identity.name),
+        }
+    }
+
+    /// The access token's grants, if the principal has logged in with one.
+    #[must_use]
+    pub const fn grants(&self) -> Option<&Arc<Grants>> {
+        match self {
+            Self::Operator => None,
+            Self::User(identity) => identity.grants.as_ref(),
+        }
+    }
+
+    /// Whether the principal has the tag, or one that includes it.
+    #[must_use]
+    pub fn has(&self, catalog: &State, tag: Tag) -> bool {
+        match self {
+            Self::Operator => true,
+            Self::User(Identity { grants: Some(grants), .. }) => tag.is_among(&grants.tags),
+            Self::User(Identity { name, .. }) => catalog.user(name).is_some_and(|user| tag.is_among(&user.tags)),
+        }
+    }
+
+    /// Whether [`Action::Route`] can be refused on this exchange. If not, publishers skip the check.
+    #[must_use]
+    pub fn has_topic_permissions(&self, catalog: &State, vhost: &str, exchange: &str) -> bool {
+        self.grants().is_some()
+            || self.user().is_some_and(|user| catalog.topic_permissions(user, vhost, exchange).is_some())
+    }
+}
+
+const fn permission(verb: Verb) -> Permission {
+    match verb {
+        Verb::Configure => Permission::Configure,
+        Verb::Write => Permission::Write,
+        Verb::Read => Permission::Read,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use warren_membership::catalog::{Command, Permissions};
+
+    use super::*;
+
+    #[test]
+    fn tags_widen_only_observing_and_managing() {
+        let names = ["management", "monitoring", "policymaker", "administrator"];
+        for combination in 0..16_usize {
+            let tags = names.iter().enumerate().filter(|(bit, _)| combination & (1 << bit) != 0);
+            let tags: BTreeSet<String> = tags.map(|(_, name)| (*name).to_owned()).collect();
+            let mut catalog = State::default();
+            for command in [
+                Command::PutVhost { name: "own".into() },
+                Command::PutVhost { name: "foreign".into() },
+                Command::PutUser { name: "u".into(), password_hash: String::new(), tags: tags.clone() },
+                Command::SetPermissions { user: "u".into(), vhost: "own".into(), permissions: Permissions::all() },
+            ] {
+                catalog.apply(&command).0.unwrap();
+            }
+            let user = Principal::User(Identity { name: "u".into(), grants: None });
+            let is_administrator = tags.contains("administrator");
+            for (action, in_foreign) in [
+                (Action::Connect, false),
+                (Action::Use(Verb::Read, "q"), false),
+                (Action::Use(Verb::Write, ""), false),
+                (Action::Use(Verb::Configure, "q"), false),
+                (Action::Observe, is_administrator || tags.contains("monitoring")),
+                (Action::Manage, is_administrator),
+            ] {
+                assert!(permits(&catalog, &user, "own", action), "{tags:?} {action:?}");
+                assert_eq!(permits(&catalog, &user, "foreign", action), in_foreign, "{tags:?} {action:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Whose rights a link has. A link that a user defines may do only what that user may do, at each end
+//! that is this cluster.
+//!
+//! The rule is enforced twice. The link's connections carry the owner's rights, so the broker checks
+//! each operation. And [`Authority::review`] follows the catalog, because a consumer that has started
+//! is not checked again.
+
+use warren_amqp::uri::Uri;
+use warren_broker::authorization::{Principal, Tag};
+use warren_broker::operations::{Access, OperationError};
+use warren_membership::catalog::{State, Verb};
+use warren_shard::notify;
+
+use super::plan::{From, LinkPlan, QueuePlan, To};
+
+/// The owners of a link, and what the catalog currently allows them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Authority {
+    /// The owners of the parameters that define the link. Each of them needs the link's permissions.
+    /// Empty for links from policy files and for those that earlier releases stored.
+    pub(super) owners: Vec<Principal>,
+    /// Why the link must not run.
+    pub(super) refusal: Option<String>,
+    /// Whether the link removes `user-id`, because its owner could forge it at a remote source.
+    pub(super) drops_user_id: bool,
+}
+
+impl Authority {
+    /// The principal as which the link connects to this cluster.
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        self.owners.iter().rfind(|owner| owner.user().is_some()).unwrap_or(&Principal::Operator)
+    }
+
+    /// Updates the plan's authority from the catalog. A changed plan restarts its link.
+    pub(super) fn review(plan: &mut LinkPlan, catalog: &State) {
+        let owners = &plan.authority.owners;
+        let refusal = owners.iter().find_map(|owner| check(plan, catalog, owner).err());
+        let brings_in = !plan.source.uris.iter().all(Uri::is_local) && plan.target.uris.iter().any(Uri::is_local);
+        plan.authority.drops_user_id = brings_in && !owners.iter().all(|owner| may_set_user_id(catalog, owner));
+        plan.authority.refusal = refusal.map(|refusal| refusal.to_string());
+    }
+}
+
+/// Whether a link of this owner may publish with the `user-id` of others. An administrator could give
+/// itself the tag `impersonator`.
+pub(super) fn may_set_user_id(catalog: &State, owner: &Principal) -> bool {
+    owner.has(catalog, Tag::Impersonator) || owner.has(catalog, Tag::Administrator)
+}
+
+/// The owner's access to each of these URIs that means this cluster.
+pub(super) fn local_ends(uris: &[Uri], catalog: &State, owner: &Principal) -> Result<Vec<Access>, OperationError> {
+    let local = uris.iter().filter(|uri| uri.is_local()).map(|uri| Access::link(owner.clone(), &uri.vhost));
+    local.map(|access| access.check_vhost(catalog).map(|()| access)).collect()
+}
+
+/// Checks the permissions that the plan itself names. Those that depend on a message, such as its
+/// routing key, are checked when it is published.
+pub(super) fn check(plan: &LinkPlan, catalog: &State, owner: &Principal) -> Result<(), OperationError> {
+    for access in local_ends(&plan.source.uris, catalog, owner)? {
+        match &plan.source.from {
+            From::Queue(queue) => {
+                access.check(catalog, Verb::Read, &access.queue(&queue.name))?;
+                check_declare(catalog, &access, queue)?;
+            }
+            From::Exchange { name, key } => {
+                access.check(catalog, Verb::Read, &access.exchange(name))?;
+                if access.limits_topics(catalog, name) && is_topic(catalog, &access, name) {
+                    access.check_topic(catalog, Verb::Read, name, key)?;
+                }
+            }
+            From::Federated { exchange, queue, .. } => {
+                access.check(catalog, Verb::Read, &access.exchange(exchange))?;
+                access.check(catalog, Verb::Read, &access.queue(&queue.name))?;
+                check_declare(catalog, &access, queue)?;
+            }
+        }
+    }
+    let overrides = &plan.marks.properties.0;
+    for access in local_ends(&plan.target.uris, catalog, owner)? {
+        match &plan.target.to {
+            To::Queue(queue) => {
+                access.check_any_queue(catalog)?;
+                check_declare(catalog, &access, queue)?;
+            }
+            To::Exchange { name: Some(name), .. } => access.check(catalog, Verb::Write, &access.exchange(name))?,
+            To::Exchange { name: None, .. } => {}
+        }
+        if overrides.headers.as_ref().is_some_and(|headers| headers.get(notify::HEADER).is_some()) {
+            access.check_any_queue(catalog)?;
+        }
+        let user = owner.user().unwrap_or_default();
+        if overrides.user_id.as_ref().is_some_and(|named| named != user) && !may_set_user_id(catalog, owner) {
+            let text = format!("user '{user}' needs the tag impersonator to publish with another user_id");
+            return Err(OperationError::AccessRefused(text));
+        }
+    }
+    Ok(())
+}
+
+fn is_topic(catalog: &State, access: &Access, exchange: &str) -> bool {
+    let topic = warren_membership::catalog::ExchangeKind::Topic;
+    catalog.exchange(&access.vhost, exchange).is_ok_and(|exchange| exchange.kind == topic)
+}
+
+/// Checks the permission to declare a queue, if the link would have to.
+fn check_declare(catalog: &State, access: &Access, queue: &QueuePlan) -> Result<(), OperationError> {
+    if queue.arguments.is_none() || catalog.queue_named(&access.vhost, &queue.name).is_ok() {
+        return Ok(());
+    }
+    access.check(catalog, Verb::Configure, &access.queue(&queue.name))
+}
