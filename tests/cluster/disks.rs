@@ -50,7 +50,7 @@ fn a_flipped_bit_comes_right_by_itself() {
         if line.ends_with(" 0") && !why.contains("damaged") { Ok(()) } else { Err(format!("{line}, {why}")) }
     });
     let log = fs::read_to_string(cluster.node_path(damaged).join("log")).unwrap();
-    assert!(log.contains("an entry of this node's copy is damaged"), "{log}");
+    assert!(log.contains("an entry of this node's replica is corrupt"), "{log}");
     cluster.kill(damaged);
     assert_eq!(flip(&cluster, damaged, &before, 3), whole, "the entry is what it was");
 }

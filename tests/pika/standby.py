@@ -268,7 +268,7 @@ class Standby(unittest.TestCase):
             channel = channel_at(site)
             channel.queue_declare(queue, durable=True)
             send(channel, queue, range(3))
-        self.assertIn("that is this site", command(paris, "standby", "follow", paris.nodes[0].http).stderr)
+        self.assertIn("belongs to this site", command(paris, "standby", "follow", paris.nodes[0].http).stderr)
         self.assertIn("--discard", command(paris, "standby", "follow", berlin.nodes[0].http).stderr)
         follow(paris, berlin, "--discard")
         has(paris, orders=3)

@@ -153,7 +153,7 @@ impl Requester {
         let reply = Reply { channel: self.channel, consumer: self.consumer, message };
         if self.bytes.fetch_add(weight, Relaxed) > WAITING_BYTES || self.sender.try_send(reply).is_err() {
             self.bytes.fetch_sub(weight, Relaxed);
-            debug!("a direct reply is dropped: its requester does not read");
+            debug!("dropped a direct reply: the requester is not reading");
         }
     }
 }

@@ -35,16 +35,16 @@ const KNOWN: [(&str, usize); 3] = [
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignHashError {
     /// The algorithm is not supported.
-    #[error("hashes of '{0}' are not known here: give the user a new password")]
+    #[error("unsupported hashing algorithm '{0}': set a new password for the user")]
     Algorithm(String),
     /// The hash is no base64, or has the wrong length.
-    #[error("the password hash is no base64 of what {0} makes")]
+    #[error("the password hash is not a base64-encoded {0} hash")]
     Malformed(String),
     /// The hash begins like one of bcrypt.
-    #[error("the password hash is not one of bcrypt: {0}")]
+    #[error("invalid bcrypt password hash: {0}")]
     Bcrypt(String),
     /// Logins would take too long.
-    #[error("the password hash has bcrypt's cost {0}, expected at most {MOST_COST}: each login would take long")]
+    #[error("the password hash has bcrypt cost {0}, expected at most {MOST_COST}: logins would be too slow")]
     Cost(u32),
 }
 

@@ -69,7 +69,7 @@ pub enum Outcome {
 
 /// The error for a queue that was deleted before it answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the queue was deleted meanwhile")]
+#[error("the queue was deleted during the request")]
 pub struct Gone;
 
 impl LocalChannel {

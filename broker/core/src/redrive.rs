@@ -114,7 +114,7 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
         return Err(format!("queue '{name}' does not exist"));
     };
     if queue == redrive.from {
-        return Err(format!("it is in queue '{name}' already"));
+        return Err(format!("it is already in queue '{name}'"));
     }
     Ok((queue, revived(message, home)))
 }
@@ -171,7 +171,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
             } else {
                 let catalog = broker.catalog();
                 let name = catalog.queue(queue).map_or("", |queue| queue.name.as_str());
-                let why = format!("queue '{name}' does not take it: it is full, deleted, or has no leader");
+                let why = format!("queue '{name}' rejected it: the queue is full, was deleted, or has no leader");
                 *done.left.entry(why).or_default() += 1;
                 staying.push(offset);
             }

@@ -14,7 +14,7 @@ pub enum LinkError {
         error: ClientError,
     },
     /// The source cancelled the consumer: its queue was deleted or has moved.
-    #[error("source: the consumer was cancelled: the queue is gone, or its node is")]
+    #[error("source: the consumer was cancelled: the queue was deleted or its node is down")]
     Cancelled,
     /// The target queue no longer exists.
     #[error("target: queue '{0}' no longer exists")]
@@ -23,7 +23,7 @@ pub enum LinkError {
     #[error("source: a message of {0} bytes is too large")]
     TooLarge(u64),
     /// Another cluster answers where the site was expected.
-    #[error("source: the cluster there calls itself '{said}', not '{expected}'")]
+    #[error("source: the remote cluster is named '{said}', expected '{expected}'")]
     Stranger {
         /// The site's name in the policy.
         expected: String,
@@ -31,7 +31,7 @@ pub enum LinkError {
         said: String,
     },
     /// The far end is not Warren, so queues cannot be shared with it.
-    #[error("source: '{0}' is no Warren: queues are shared between Warrens only")]
+    #[error("source: '{0}' is not Warren: only Warren clusters can share queues")]
     NoWarren(String),
     /// The credentials for the site cannot be read.
     #[error("source: the credentials for site '{site}' cannot be read: {what}")]
@@ -42,10 +42,10 @@ pub enum LinkError {
         what: String,
     },
     /// An earlier consumer still holds messages that come before the available ones.
-    #[error("source: messages that come first are not back in the queue yet")]
+    #[error("source: earlier messages have not been requeued yet")]
     OutOfOrder,
     /// The stream has messages but delivers none, so its end is unknown.
-    #[error("source: the stream does not say where it ends")]
+    #[error("source: cannot determine the stream's last offset")]
     NoEnd,
     /// The link's owner lacks a permission that the link needs.
     #[error("the link's owner is not permitted: {0}")]

@@ -119,7 +119,7 @@ fn delay(seconds: Option<f64>) -> Result<Duration, String> {
 pub(super) fn check_set(value: &Json) -> Result<(), String> {
     let entries = value.as_array().ok_or("expected a list of objects with the key `upstream`")?;
     for entry in entries {
-        entry.get("upstream").and_then(Json::as_str).ok_or("each of the set needs the key `upstream`")?;
+        entry.get("upstream").and_then(Json::as_str).ok_or("each entry of the set needs the key `upstream`")?;
     }
     Ok(())
 }
@@ -294,7 +294,7 @@ pub(super) fn queue_name(theirs: &str, here: Here<'_>, ours: &str) -> Result<Str
     // The exchanges and the lock beside the queue have the same name with a suffix.
     let most = ShortStr::MAX - " lock".len();
     if name.len() > most {
-        return Err(format!("'{name}', the name of its queue at the upstream, has more than {most} octets"));
+        return Err(format!("the upstream queue name '{name}' is longer than {most} bytes"));
     }
     Ok(name)
 }
@@ -373,6 +373,6 @@ mod tests {
         // Cut off, both names would be equal.
         let long = "x".repeat(ShortStr::MAX - 1);
         assert!(queue_name(&format!("{long}1"), here, "x").is_err());
-        assert!(queue_name(&"x".repeat(240), here, &"x".repeat(240)).is_err_and(|why| why.contains("octets")));
+        assert!(queue_name(&"x".repeat(240), here, &"x".repeat(240)).is_err_and(|why| why.contains("bytes")));
     }
 }

@@ -56,7 +56,7 @@ fn value(json: &Json) -> Result<Value, String> {
         Json::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(number), _) => Value::I64(number),
             (None, Some(number)) => Value::F64(number),
-            (None, None) => return Err(format!("{number} is no number of AMQP")),
+            (None, None) => return Err(format!("{number} is out of range for AMQP")),
         },
         Json::String(text) => Value::text(text.as_str()),
         Json::Array(values) => {

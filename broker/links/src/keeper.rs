@@ -180,7 +180,7 @@ fn start(plan: Arc<LinkPlan>, membership: Membership, connector: Connector, shar
             let demand = moves.then_some(&demand as &dyn Demand);
             let link = Link { plan: &plan, connector: &connector, state: &state, stop: &stop, demand };
             let ended = link.run().await;
-            info!(link = %plan.key, ?ended, moved = state.total(), "a link ended");
+            info!(link = %plan.key, ?ended, moved = state.total(), "link stopped");
             if ended == Ended::Done && plan.origin == Origin::Parameter {
                 forget(&plan.key, &membership).await;
             }
@@ -228,7 +228,9 @@ async fn retire(plan: Arc<LinkPlan>, connector: Connector) {
         };
         match removed.await {
             Ok(()) => return,
-            Err(error) => warn!(link = %plan.key, %error, "what a link made at its upstream could not be removed"),
+            Err(error) => {
+                warn!(link = %plan.key, %error, "cannot remove the link's queue and exchanges at the upstream")
+            }
         }
     }
 }
@@ -238,7 +240,7 @@ async fn forget(key: &LinkKey, membership: &Membership) {
     let key =
         ParameterKey { component: shovel::COMPONENT.to_owned(), vhost: key.vhost.clone(), name: key.name.clone() };
     if let Err(error) = membership.propose(Command::ClearParameter { key }).await {
-        warn!(%error, "a shovel that is done could not be removed");
+        warn!(%error, "cannot remove a completed shovel");
     }
 }
 

@@ -46,7 +46,7 @@ const QUIET: u32 = 2;
 /// Every how many looks a run asks for the length of the source's queue.
 const ASK_EVERY: u32 = 8;
 /// Why a link is blocked when its target is full.
-const REFUSES: &str = "the target refuses messages, as a full queue does";
+const REFUSES: &str = "the destination rejects messages; its queue may be full";
 /// After this many failures in a row a one-off transfer gives up if a broker refuses it.
 const REFUSALS: u32 = 3;
 /// How long a stopped link waits for the answers to its last messages.
@@ -144,7 +144,7 @@ impl Link<'_> {
             // A one-off transfer does not wait for what a broker refuses.
             let hopeless = self.plan.extent.is_errand() && error.is_refusal() && backoff.failures() >= REFUSALS;
             if self.plan.reconnect.is_none() || hopeless {
-                warn!(link = %key, %error, "a link ended and is not to connect again");
+                warn!(link = %key, %error, "link failed and will not reconnect");
                 self.state.is(Condition::Terminated);
                 return Ended::Failed;
             }
@@ -152,9 +152,9 @@ impl Link<'_> {
             // It retries often, so repeated failures are logged less and less.
             let (again_in_ms, failures) = (wait.as_millis(), backoff.failures());
             if failures.is_power_of_two() {
-                warn!(link = %key, %error, again_in_ms, failures, "a link was interrupted");
+                warn!(link = %key, %error, again_in_ms, failures, "link interrupted");
             } else {
-                debug!(link = %key, %error, again_in_ms, failures, "a link was interrupted");
+                debug!(link = %key, %error, again_in_ms, failures, "link interrupted");
             }
             self.state.is(Condition::Waiting);
             tokio::select! {
@@ -184,7 +184,7 @@ impl Link<'_> {
             opened = opened => opened?,
             () = self.stop.cancelled() => return Ok(Ended::Stopped),
         };
-        info!(link = %self.plan.key, source = %source.client.uri(), target = %target.client.uri(), "a link runs");
+        info!(link = %self.plan.key, source = %source.client.uri(), target = %target.client.uri(), "link running");
         let left = match self.plan.extent {
             Extent::Forever | Extent::UntilEmpty => None,
             Extent::ToEnd => match last.flatten() {

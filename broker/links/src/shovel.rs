@@ -146,7 +146,7 @@ pub(super) fn plan(
     });
     let lifetime = lifetime.transpose()?;
     if extent == Extent::Forever && feeds_itself(&source, &target) {
-        return Err("its messages would come back to where it takes them from, without end: \
+        return Err("its messages would loop back to its source: \
             specify another 'dest-queue' or 'dest-exchange'"
             .to_owned());
     }
@@ -253,7 +253,7 @@ fn shown(uri: &Uri) -> String {
 fn overrides(given: &Map<String, Json>) -> Result<Overrides, String> {
     let mut builder = PropertiesBuilder::default();
     for (name, value) in given {
-        let wrong = || format!("publish-properties: {name}: {value} does not fit");
+        let wrong = || format!("publish-properties: {name}: invalid value {value}");
         let text = || {
             let text = value.as_str().filter(|text| text.len() <= SHORT).ok_or_else(wrong)?;
             Ok::<_, String>(Some(Bytes::copy_from_slice(text.as_bytes())))
@@ -274,7 +274,7 @@ fn overrides(given: &Map<String, Json>) -> Result<Overrides, String> {
             "user_id" => builder.user_id = text()?,
             "app_id" => builder.app_id = text()?,
             "cluster_id" => builder.cluster_id = text()?,
-            _ => return Err(format!("publish-properties: there is no property {name:?}")),
+            _ => return Err(format!("publish-properties: unknown property {name:?}")),
         }
     }
     Ok(Overrides(builder))
@@ -350,7 +350,7 @@ mod tests {
         ];
         for more in circles {
             for uri in ["amqp://", "amqp://far/v"] {
-                assert!(plan(uri, uri, more.clone()).unwrap_err().contains("without end"), "{uri} {more}");
+                assert!(plan(uri, uri, more.clone()).unwrap_err().contains("loop back"), "{uri} {more}");
             }
             assert!(plan("amqp://", "amqp:///w", more.clone()).is_ok(), "another vhost: {more}");
             let mut ends = more.clone();
@@ -398,8 +398,8 @@ mod tests {
             ("src-delete-after", json!("soon"), "src-delete-after"),
             ("prefetch-count", json!(-1), "invalid value"),
             ("reconnect-delay", json!(-1), "reconnect-delay"),
-            ("publish-properties", json!({"colour": 1}), "no property"),
-            ("publish-properties", json!({"priority": "high"}), "does not fit"),
+            ("publish-properties", json!({"colour": 1}), "unknown property"),
+            ("publish-properties", json!({"priority": "high"}), "invalid value"),
             ("unheard-of", json!(1), "unknown field"),
         ] {
             let mut bad = good.clone();

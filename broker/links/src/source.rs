@@ -213,7 +213,7 @@ impl Source {
                 }
                 Payload::Method(Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_)) => {}
                 Payload::Method(other) if frame.channel == CHANNEL => {
-                    tracing::debug!(?other, "a link's source says something that is passed over");
+                    tracing::debug!(?other, "ignoring an unexpected method from the link's source");
                 }
                 _ => {}
             }
@@ -226,7 +226,7 @@ impl Source {
         let Some(partial) = &mut self.partial else { return Ok(None) };
         let length = part.len() as u64;
         if length > partial.missing {
-            return Err(LinkError::source(self.client.unexpected("body longer than its header says")));
+            return Err(LinkError::source(self.client.unexpected("body longer than its declared size")));
         }
         if partial.body.is_empty() && length == partial.missing {
             return Ok(self.partial.take().map(|partial| partial.into_delivery(part)));

@@ -155,7 +155,7 @@ pub(super) async fn aliveness(
     Ok(match alive.await? {
         true => Json(json!({"status": "ok"})).into_response(),
         false => {
-            let reason = json!({"status": "failed", "reason": "the message did not get through its queue"});
+            let reason = json!({"status": "failed", "reason": "the test message could not be published and consumed"});
             (StatusCode::SERVICE_UNAVAILABLE, Json(reason)).into_response()
         }
     })

@@ -48,7 +48,7 @@ fn command(
         }
     }
     if catalog.version() == 0 {
-        return Err(ApiError::bad_request(format!("'{action}' can be done when all nodes run this version of Warren")));
+        return Err(ApiError::bad_request(format!("'{action}' requires all nodes to run this version of Warren")));
     }
     if action == "acknowledge" {
         let last = queue.takeovers().last().map(|takeover| takeover.epoch);

@@ -144,7 +144,7 @@ fn is_queue(letter: &str) -> Result<bool, ApiError> {
     match letter {
         "q" => Ok(true),
         "e" => Ok(false),
-        other => Err(ApiError::bad_request(format!("a binding leads to q or e, not to {other}"))),
+        other => Err(ApiError::bad_request(format!("the destination type must be q or e, found {other}"))),
     }
 }
 

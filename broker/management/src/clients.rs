@@ -91,7 +91,7 @@ impl Wanted {
 
     /// Reads the query of [`Wanted::path`].
     fn read(query: &Query) -> Result<Self, ApiError> {
-        let unknown = || ApiError::bad_request("this is for the other nodes, and of another version");
+        let unknown = || ApiError::bad_request("invalid query for an internal route");
         let kind = match query.text("kind") {
             Some("connections") => Kind::Connections,
             Some("channels") => Kind::Channels,
@@ -468,7 +468,7 @@ pub(super) async fn connections_of_user(
 
 /// The query parameter with the reason that clients are told.
 pub(super) const REASON: &[Field] =
-    &[may("reason", fields::Kind::Text, "what the client is told; X-Reason says it, too")];
+    &[may("reason", fields::Kind::Text, "the reason sent to the client; the header X-Reason is an alternative")];
 
 /// Closes connections of this node by their name or user.
 pub(super) async fn close_here(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<usize> {

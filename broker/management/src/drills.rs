@@ -35,7 +35,7 @@ fn command(cluster: &Path) -> Result<Command, ApiError> {
 /// What can be started on this cluster.
 async fn catalogue(cluster: &Path) -> Result<Vec<DrillRow>, ApiError> {
     let told = command(cluster)?.args(["--list", "--json"]).output().await.map_err(failed("run the program"))?;
-    let unknown = |error| ApiError::unavailable(format!("the program does not tell its drills: {error}"));
+    let unknown = |error| ApiError::unavailable(format!("cannot list the drills: {error}"));
     serde_json::from_slice(&told.stdout).map_err(unknown)
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn list(Shared(api): Shared<Api>) -> Result<Json<DrillsView>, A
 pub(super) async fn one(Shared(api): Shared<Api>, Named(id): Named<String>) -> Result<Json<DrillRecord>, ApiError> {
     let file = |id: u64| Some(api.cluster.drills()?.join(DRILLS).join(format!("{id}.json")));
     let record = id.parse().ok().and_then(file).and_then(|file| read(&file));
-    record.map(Json).ok_or_else(|| ApiError::missing(format!("no drill '{id}' was started here lately")))
+    record.map(Json).ok_or_else(|| ApiError::missing(format!("no recent drill '{id}' on this node")))
 }
 
 /// `POST /api/drills/{name}`: starts a drill, and returns as soon as it has begun.
@@ -81,12 +81,13 @@ pub(super) async fn start(
     Shared(api): Shared<Api>,
     Named(name): Named<String>,
 ) -> Result<(StatusCode, Json<DrillRun>), ApiError> {
-    let not_here = || ApiError::bad_request("drills are for test clusters, which `warren cluster up` makes");
+    let not_here =
+        || ApiError::bad_request("drills are available only on test clusters created by `warren cluster up`");
     let cluster = api.cluster.drills().ok_or_else(not_here)?;
     let drill = catalogue(&cluster).await?.into_iter().find(|row| row.drill == name);
     let drill = drill.ok_or_else(|| ApiError::not_found(format!("there is no drill '{name}'")))?;
     if let Some(why) = drill.cannot {
-        return Err(ApiError::bad_request(format!("{name} cannot be done on this cluster: {why}")));
+        return Err(ApiError::bad_request(format!("{name} cannot run on this cluster: {why}")));
     }
     if let Some(run) = runs(&cluster).into_iter().find(|run| run.state == "running") {
         return Err(ApiError::new(StatusCode::CONFLICT, "refused", format!("{} is still running", run.drill)));
@@ -112,7 +113,7 @@ async fn begun(mut child: Child, cluster: &Path, log: &PathBuf) -> Result<DrillR
         let ended = child.try_wait().map_err(failed("watch the drill"))?;
         if ended.is_some() || Instant::now() > deadline {
             let said = std::fs::read_to_string(log).unwrap_or_default();
-            return Err(ApiError::unavailable(format!("the drill did not begin: {}", said.trim())));
+            return Err(ApiError::unavailable(format!("the drill did not start: {}", said.trim())));
         }
         sleep(GLANCE).await;
     }

@@ -26,16 +26,16 @@ pub(super) const LOCAL: &str = "/api/local/exchanges";
 
 /// Fields of the body that declares an exchange.
 pub(super) const DECLARE: &[Field] = &[
-    may("type", Kind::Text, "direct if it is not said"),
-    may("durable", Kind::Flag, "whether it outlives restarts"),
-    may("auto_delete", Kind::Flag, "whether it goes with its last binding"),
-    may("internal", Kind::Flag, "whether only other exchanges may send to it"),
+    may("type", Kind::Text, "default: direct"),
+    may("durable", Kind::Flag, "whether it survives restarts"),
+    may("auto_delete", Kind::Flag, "whether it is deleted when its last binding is removed"),
+    may("internal", Kind::Flag, "whether only other exchanges may publish to it"),
     may("arguments", Kind::Object, "such as alternate-exchange"),
     may("node", Kind::Text, "a node of the cluster"),
 ];
 
 /// The condition for the deletion of an exchange, as a query parameter.
-pub(super) const DELETE: &[Field] = &[may("if-unused", Kind::Flag, "only without bindings")];
+pub(super) const DELETE: &[Field] = &[may("if-unused", Kind::Flag, "only if it has no bindings")];
 
 /// RabbitMQ's name for the default exchange in paths.
 const DEFAULT: &str = "amq.default";

@@ -90,7 +90,11 @@ fn alarms_of(nodes: &[NodeRow]) -> Response {
         })
     });
     let raised: Vec<Value> = raised.collect();
-    if raised.is_empty() { ok().into_response() } else { failed("alarms are raised", json!({ "alarms": raised })) }
+    if raised.is_empty() {
+        ok().into_response()
+    } else {
+        failed("there are alarms in effect", json!({ "alarms": raised }))
+    }
 }
 
 /// Virtual hosts have no processes of their own that could fail: they are available whenever the
@@ -112,7 +116,7 @@ pub(super) async fn port(Shared(api): Shared<Api>, Path(port): Path<String>) -> 
     let ports: Vec<u16> = api.cluster.listeners().into_iter().map(|(_, address)| address.port()).collect();
     match ports.contains(&wanted) {
         true => Json(json!({ "status": "ok", "port": wanted })).into_response(),
-        false => failed("nothing listens there", json!({ "missing": wanted, "ports": ports })),
+        false => failed("no listener on this port", json!({ "missing": wanted, "ports": ports })),
     }
 }
 
@@ -125,7 +129,7 @@ pub(super) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<Stri
     let protocols: Vec<&str> = api.cluster.listeners().into_iter().map(|(protocol, _)| protocol).collect();
     match protocols.contains(&wanted) {
         true => Json(json!({ "status": "ok", "protocol": wanted })).into_response(),
-        false => failed("nobody is served by it", json!({ "missing": wanted, "protocols": protocols })),
+        false => failed("no listener for this protocol", json!({ "missing": wanted, "protocols": protocols })),
     }
 }
 
@@ -156,7 +160,7 @@ pub(super) async fn certificates(
         .collect();
     Ok(match expired.is_empty() {
         true => ok().into_response(),
-        false => failed("a certificate ends soon", json!({ "expired": expired })),
+        false => failed("a certificate expires within the period", json!({ "expired": expired })),
     })
 }
 
@@ -173,7 +177,7 @@ pub(super) async fn room(Shared(api): Shared<Api>) -> Response {
         return ok().into_response();
     }
     let (limit, connections) = (numbers.most_connections, numbers.connections);
-    failed("the node has as many clients as it may", json!({ "limit": limit, "connections": connections }))
+    failed("the node has reached its connection limit", json!({ "limit": limit, "connections": connections }))
 }
 
 /// An old check of RabbitMQ's that monitoring tools still make.
@@ -223,10 +227,10 @@ pub(super) async fn critical(user: User, Shared(api): Shared<Api>) -> Response {
         })
         .collect();
     if others <= voters / 2 {
-        return failed("without this node there is no majority of the nodes", json!({ "queues": queues }));
+        return failed("stopping this node would leave the cluster without a majority", json!({ "queues": queues }));
     }
     if stops.is_empty() {
         return ok().into_response();
     }
-    failed("only this node has all of some queues", json!({ "queues": queues }))
+    failed("this node has the only in-sync replica of some queues", json!({ "queues": queues }))
 }

@@ -17,10 +17,10 @@ pub(super) const PERIOD: u64 = TIERS[0].0;
 
 /// Query parameters of answers that can include samples.
 pub(super) const AGES: &[Field] = &[
-    may("lengths_age", Kind::Number, "with lengths_incr: samples of queue lengths, over so many seconds"),
-    may("lengths_incr", Kind::Number, "the seconds between two samples"),
-    may("msg_rates_age", Kind::Number, "with msg_rates_incr: the same of messages published, delivered, …"),
-    may("msg_rates_incr", Kind::Number, "the seconds between two samples"),
+    may("lengths_age", Kind::Number, "with lengths_incr: the period of queue length samples, in seconds"),
+    may("lengths_incr", Kind::Number, "the sampling interval in seconds"),
+    may("msg_rates_age", Kind::Number, "with msg_rates_incr: the period of message rate samples, in seconds"),
+    may("msg_rates_incr", Kind::Number, "the sampling interval in seconds"),
 ];
 
 /// Samples by their time, in seconds since 1970.

@@ -170,7 +170,7 @@ pub trait Cluster: Broker {
     /// Why it does not, in a sentence.
     fn health(&self) -> Result<(), String> {
         if self.is_stopping() {
-            return Err(format!("{} is stopping: it takes no clients", self.name()));
+            return Err(format!("{} is stopping and accepts no clients", self.name()));
         }
         self.outage().map_or(Ok(()), Err)
     }
@@ -344,13 +344,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Waits for a queue's answer, for at most [`PATIENCE`].
 async fn in_time<T>(answer: impl Future<Output = T>) -> Result<T, ApiError> {
-    let late = |_| ApiError::unavailable("the queue does not answer: it may have no leader now");
+    let late = |_| ApiError::unavailable("timed out waiting for the queue: it may have no leader");
     tokio::time::timeout(PATIENCE, answer).await.map_err(late)
 }
 
 /// Parses a JSON body of a request that only Warren has.
 fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(bytes).map_err(|error| ApiError::bad_request(format!("the body does not fit: {error}")))
+    serde_json::from_slice(bytes).map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
 }
 
 /// The SASL mechanisms, as RabbitMQ's API shows them.
@@ -373,8 +373,8 @@ pub async fn starting(
 ) -> std::io::Result<()> {
     let not_yet = async move || {
         let reason = match &*waits.borrow() {
-            None => format!("{node} is starting: it reads its data folder"),
-            Some(why) => format!("{node} waits until it can read its data folder: {why}"),
+            None => format!("{node} is starting: reading its data directory"),
+            Some(why) => format!("{node} cannot read its data directory yet: {why}"),
         };
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
     };

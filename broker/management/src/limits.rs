@@ -17,18 +17,18 @@ use super::listing::Listing;
 use super::{Api, ApiError};
 
 /// Fields of the body that sets one limit.
-pub(super) const PUT: &[Field] = &[must("value", Kind::Any, "a number; a negative one lifts the limit")];
+pub(super) const PUT: &[Field] = &[must("value", Kind::Any, "a number; a negative one removes the limit")];
 
 /// Fields of the body that sets several limits of a virtual host.
 pub(super) const PUT_VHOST: &[Field] = &[
-    may("max-connections", Kind::Number, "client connections on all nodes together"),
+    may("max-connections", Kind::Number, "client connections across all nodes"),
     may("max-queues", Kind::Number, "queues"),
 ];
 
 /// Fields of the body that sets several limits of a user.
 pub(super) const PUT_USER: &[Field] = &[
-    may("max-connections", Kind::Number, "client connections on all nodes together"),
-    may("max-channels", Kind::Number, "channels on all nodes together"),
+    may("max-connections", Kind::Number, "client connections across all nodes"),
+    may("max-channels", Kind::Number, "channels across all nodes"),
 ];
 
 /// The limits that are set, by name.
@@ -51,7 +51,7 @@ fn amend(wanted: &Map<String, Value>, mut known: [(&str, &mut Option<u64>); 2]) 
     for (name, value) in wanted {
         let Some((_, place)) = known.iter_mut().find(|(known, _)| *known == name) else {
             let names = known.map(|(name, _)| name).join(" or ");
-            return Err(ApiError::bad_request(format!("there is no limit '{name}', expected {names}")));
+            return Err(ApiError::bad_request(format!("unknown limit '{name}', expected {names}")));
         };
         let Some(limit) = value.as_i64() else {
             return Err(ApiError::bad_request(format!("{name} should be a number, actually was {value}")));

@@ -178,7 +178,7 @@ pub(super) async fn shovel(
     let mut rows = some(&api, &user, Some(&vhost), is_shovel).await?;
     rows.retain(|row| row["name"] == name.as_str());
     if rows.is_empty() {
-        return Err(ApiError::missing(format!("no shovel '{name}' runs in vhost '{vhost}'")));
+        return Err(ApiError::missing(format!("no running shovel '{name}' in vhost '{vhost}'")));
     }
     list.answer(rows)
 }
@@ -259,7 +259,7 @@ async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, Ap
     let told = send_all(api, &user.authorization, Method::DELETE, &path, here).await;
     match told.into_values().any(|restarted| restarted == Ok(true)) {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(ApiError::missing(format!("no node runs the {key}"))),
+        false => Err(ApiError::missing(format!("the {key} is not running on any node"))),
     }
 }
 
@@ -279,7 +279,7 @@ pub(super) async fn restart_federation(
 ) -> Result<StatusCode, ApiError> {
     let rows = everywhere(&api, &user.authorization, is_federation).await;
     let row = rows.into_iter().find(|row| row.vhost == vhost && id_of(row) == id);
-    let row = row.ok_or_else(|| ApiError::missing(format!("no link '{id}' runs in vhost '{vhost}'")))?;
+    let row = row.ok_or_else(|| ApiError::missing(format!("no running link '{id}' in vhost '{vhost}'")))?;
     let is_exchange = row.kind == Kind::ExchangeFederation.name();
     let kind = if is_exchange { Kind::ExchangeFederation } else { Kind::QueueFederation };
     let key = LinkKey { kind, vhost, name: row.name, upstream: row.upstream.unwrap_or_default() };

@@ -130,7 +130,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, encryption: &Encryption) -> O
     match encryption.server.acceptor().accept(stream).await {
         Ok(stream) => Some((Stream::Encrypted(Box::new(stream)), Caller { is_encrypted: true, ..caller })),
         Err(error) => {
-            tracing::debug!(client = %from, %error, "no TLS with this client");
+            tracing::debug!(client = %from, %error, "TLS handshake failed");
             None
         }
     }
@@ -160,7 +160,7 @@ pub(super) async fn admit(ConnectInfo(caller): ConnectInfo<Caller>, mut request:
     if let Some(page) = page.and_then(|page| HeaderValue::from_str(page).ok()) {
         return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, page)]).into_response();
     }
-    let reason = format!("this node answers other machines over TLS only: {}", encrypted.unwrap_or_default());
+    let reason = format!("this node requires TLS for remote clients: {}", encrypted.unwrap_or_default());
     ApiError::new(StatusCode::FORBIDDEN, "not_encrypted", reason).into_response()
 }
 

@@ -16,20 +16,20 @@ use super::{Api, ApiError};
 
 /// Query parameters of every list.
 pub(super) const LIST: &[Field] = &[
-    may("columns", Kind::Text, "fields to keep, with commas between them; dots go into objects"),
+    may("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
     may("sort", Kind::Text, "the field to sort by"),
-    may("sort_reverse", Kind::Flag, "the other way round"),
+    may("sort_reverse", Kind::Flag, "sort in descending order"),
 ];
 
 /// Query parameters of lists with pages.
 pub(super) const PAGES: &[Field] = &[
-    may("columns", Kind::Text, "fields to keep, with commas between them; dots go into objects"),
+    may("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
     may("sort", Kind::Text, "the field to sort by"),
-    may("sort_reverse", Kind::Flag, "the other way round"),
-    may("page", Kind::Number, "the page, from 1; without it the whole list comes"),
-    may("page_size", Kind::Number, "rows a page, up to 500; 100 if it is not said"),
-    may("name", Kind::Text, "with a page: a part of the name"),
-    may("use_regex", Kind::Flag, "with a page: the name is a regular expression"),
+    may("sort_reverse", Kind::Flag, "sort in descending order"),
+    may("page", Kind::Number, "the page number, from 1; default: no pagination"),
+    may("page_size", Kind::Number, "rows per page, up to 500; default: 100"),
+    may("name", Kind::Text, "with page: a substring of the name"),
+    may("use_regex", Kind::Flag, "with page: treat name as a regular expression"),
 ];
 
 /// The largest page size.

@@ -231,7 +231,7 @@ impl Nodes {
         let answer = timeout(PATIENCE, self.send(address, Method::POST, path, authorization, body)).await;
         let answer = answer.map_err(|_| late(PATIENCE))??;
         if answer.headers().contains_key(OF_GRPC) {
-            return Err("is of an earlier version, which cannot do this: upgrade it".to_owned());
+            return Err("runs an earlier version that does not support this: upgrade it".to_owned());
         }
         if !answer.status().is_success() {
             return Err(silent(&format_args!("status {}", answer.status())));

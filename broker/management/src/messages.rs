@@ -126,7 +126,7 @@ fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> 
     };
     let small = |key: &str| {
         let small = number(key)?.map(u8::try_from).transpose();
-        small.map_err(|_| ApiError::bad_request(format!("{key} is more than 255")))
+        small.map_err(|_| ApiError::bad_request(format!("{key} must be at most 255")))
     };
     let headers = match said.get("headers") {
         None | Some(Value::Null) => None,

@@ -19,18 +19,17 @@ use super::overview::{self, Reports};
 use super::{Api, ApiError, auth_mechanisms, queues, reach};
 
 /// Query parameters of the list of nodes.
-pub(super) const LINKS: &[Field] =
-    &[may("links", Kind::Flag, "whether each node reaches the others, and how soon they answer it")];
+pub(super) const LINKS: &[Field] = &[may("links", Kind::Flag, "include the state and latency of links between nodes")];
 
 /// Query parameters for a node's samples.
 pub(super) const AGES: &[Field] = &[
-    may("node_stats_age", Kind::Number, "with node_stats_incr: samples of its levels, over so many seconds"),
-    may("node_stats_incr", Kind::Number, "the seconds between two samples"),
-    may("memory", Kind::Flag, "its memory by use, as well"),
+    may("node_stats_age", Kind::Number, "with node_stats_incr: the period of resource samples, in seconds"),
+    may("node_stats_incr", Kind::Number, "the sampling interval in seconds"),
+    may("memory", Kind::Flag, "include a breakdown of memory use"),
 ];
 
 /// Query parameters for the removal of a node.
-pub(super) const FORGET: &[Field] = &[may("force", Kind::Flag, "even if queues lose their last copy")];
+pub(super) const FORGET: &[Field] = &[may("force", Kind::Flag, "even if queues lose their last replica")];
 
 /// The cluster as this node sees it.
 fn view(api: &Api) -> ClusterView {

@@ -207,7 +207,7 @@ impl Allowed {
 
 /// The error for paths without a route.
 pub(super) async fn nowhere(uri: axum::http::Uri) -> ApiError {
-    ApiError::missing(format!("there is nothing at {}", uri.path()))
+    ApiError::missing(format!("no route for {}", uri.path()))
 }
 
 /// The page that describes the API in a browser.

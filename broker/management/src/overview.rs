@@ -102,9 +102,9 @@ pub(super) fn exchange_types() -> Value {
         ("fanout", "AMQP fanout exchange, as per the AMQP specification"),
         ("headers", "AMQP headers exchange, as per the AMQP specification"),
         ("topic", "AMQP topic exchange, as per the AMQP specification"),
-        ("x-consistent-hash", "Spreads messages over its bindings by a hash"),
-        ("x-delayed-message", "Keeps messages back for as long as their header says"),
-        ("x-random", "Sends each message to one of its bindings by chance"),
+        ("x-consistent-hash", "Consistent hash exchange"),
+        ("x-delayed-message", "Delayed message exchange"),
+        ("x-random", "Random exchange"),
     ];
     known.into_iter().map(|(name, says)| json!({"name": name, "description": says, "enabled": true})).collect()
 }

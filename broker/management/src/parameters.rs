@@ -19,10 +19,10 @@ use super::listing::Listing;
 use super::{Api, ApiError, limits, policies};
 
 /// Fields of the body that sets a parameter.
-pub(super) const PUT: &[Field] = &[must("value", Kind::Any, "what the component understands")];
+pub(super) const PUT: &[Field] = &[must("value", Kind::Any, "the component's settings")];
 
 /// Fields of the body that renames the cluster.
-pub(super) const RENAME: &[Field] = &[must("name", Kind::Text, "the name that people see")];
+pub(super) const RENAME: &[Field] = &[must("name", Kind::Text, "the cluster's display name")];
 
 /// The component of the cluster's own parameters, which belong to no virtual host.
 const GLOBAL: &str = "global";
@@ -225,9 +225,7 @@ pub(super) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -
     {
         let catalog = api.cluster.catalog();
         if catalog.version() < 2 {
-            return Err(ApiError::bad_request(
-                "global parameters can be set when all nodes run this version of Warren",
-            ));
+            return Err(ApiError::bad_request("global parameters require all nodes to run this version of Warren"));
         }
     }
     let is_new = !globals(&api.cluster.catalog(), api.cluster.cluster()).contains_key(name);

@@ -27,9 +27,9 @@ pub(super) const OPERATORS: &str = "operator_policy";
 
 /// Fields of the body that sets a policy.
 pub(super) const PUT: &[Field] = &[
-    must("pattern", Kind::Text, "names that it is for, as a regular expression"),
+    must("pattern", Kind::Text, "a regular expression that matches queue or exchange names"),
     must("definition", Kind::Object, "its keys, such as max-length"),
-    may("priority", Kind::Number, "the highest that matches counts"),
+    may("priority", Kind::Number, "the matching policy with the highest priority applies"),
     may("apply-to", Kind::Text, "all, queues, exchanges, classic_queues, quorum_queues or streams"),
 ];
 
@@ -230,7 +230,10 @@ pub(super) fn read(
     }
     let unknown = definition.keys().find(|key| operator && !CAPS.contains(&key.as_str()));
     if let Some(key) = unknown {
-        return Err(invalid(format!("`{key}` is no key of an operator's policy, expected one of {}", CAPS.join(", "))));
+        return Err(invalid(format!(
+            "`{key}` is not allowed in an operator policy, expected one of {}",
+            CAPS.join(", ")
+        )));
     }
     let written = json!({
         "pattern": body.text_or_empty("pattern"), "definition": definition,
@@ -291,7 +294,7 @@ pub(super) async fn change<T>(api: &Api, by: &str, mut how: impl FnMut(&mut Vec<
             let mut policies: Vec<Policy> = catalog.policies().iter().cloned().collect();
             let result = how(&mut policies);
             if let Some(policy) = policies.iter().find(|policy| policy.version() > catalog.version()) {
-                let reason = "can be put in force when all nodes run this version of Warren";
+                let reason = "requires all nodes to run this version of Warren";
                 return Err(ApiError::bad_request(format!("policy '{}' {reason}", policy.name)));
             }
             (Command::ApplyPolicies { revision: catalog.policies().revision() + 1, policies }, result)
@@ -302,7 +305,7 @@ pub(super) async fn change<T>(api: &Api, by: &str, mut how: impl FnMut(&mut Vec<
             Err(error) => return Err(error.into()),
         }
     }
-    Err(ApiError::new(StatusCode::CONFLICT, "refused", "others change policies all the time: try again"))
+    Err(ApiError::new(StatusCode::CONFLICT, "refused", "too many concurrent policy changes: try again"))
 }
 
 /// What would change with the policy in the body; without a body, if the policy were removed.

@@ -149,13 +149,13 @@ pub(super) async fn is_primary(
     api.cluster.health().map_err(unavailable)?;
     // A node that is cut off does not learn that another node has become the primary (§6.7).
     if api.cluster.numbers().lease_left == 0 {
-        return Err(unavailable("it is out of touch with most of the other nodes".to_owned()));
+        return Err(unavailable("this node cannot reach a majority of the nodes".to_owned()));
     }
     let catalog = api.cluster.catalog();
     catalog.vhost(&vhost).map_err(|refusal| ApiError::not_found(refusal.to_string()))?;
     let node = catalog.node_named(api.cluster.name());
     if node.is_some_and(Node::only_votes) {
-        return Err(unavailable("it only votes and has no clients".to_owned()));
+        return Err(unavailable("this node is a witness and serves no clients".to_owned()));
     }
     if standby::is_passive(&catalog) {
         return Err(unavailable(standby::TURNED_AWAY.to_owned()));
@@ -271,7 +271,7 @@ pub(super) async fn explain(
     };
     let assignment = &queue.assignment;
     explanation.now = Some(format!(
-        "the queue exists: on {}, in sync on {}, led by {}",
+        "the queue exists: replicas on {}; in sync on {}; leader {}",
         assignment.replicas.iter().map(|node| zoned(*node)).collect::<Vec<_>>().join(", "),
         names(&mut assignment.isr.iter().map(|member| member.node)),
         assignment.leader.map_or_else(|| "nobody".to_owned(), |leader| queues::node_name(&catalog, leader.node)),

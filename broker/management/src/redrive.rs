@@ -16,8 +16,8 @@ use super::{Api, ApiError};
 
 /// Fields of the body.
 pub(super) const REDRIVE: &[Field] = &[
-    may("to", Kind::Text, "the queue that gets the messages; else each goes back to where it died first"),
-    may("count", Kind::Number, "so many at most"),
+    may("to", Kind::Text, "the destination queue; default: the queue that first dead-lettered each message"),
+    may("count", Kind::Number, "the maximum number of messages"),
 ];
 
 /// A request takes no more messages after this time, so that its client gets an answer.
@@ -34,7 +34,7 @@ pub(super) async fn redrive(
     let body = Body::read(&bytes, REDRIVE)?;
     let most = match body.number("count") {
         None => u64::MAX,
-        Some(count) => u64::try_from(count).map_err(|_| ApiError::bad_request("`count` is to be a number from 0"))?,
+        Some(count) => u64::try_from(count).map_err(|_| ApiError::bad_request("`count` must not be negative"))?,
     };
     let from = queue(&api, &user, &vhost, &name)?;
     let to = body.text("to").map(str::to_owned);
@@ -47,12 +47,15 @@ pub(super) async fn redrive(
             let (target, _) =
                 found.map_err(|missing: Refusal| ApiError::not_found(format!("NOT_FOUND - {missing}")))?;
             if target == from {
-                return Err(ApiError::bad_request(format!("the messages are in queue '{to}' already")));
+                return Err(ApiError::bad_request(format!("the messages are already in queue '{to}'")));
             }
         }
     }
-    let late =
-        |_| ApiError::unavailable("a queue does not answer: it may have no leader now; what was not moved stays");
+    let late = |_| {
+        ApiError::unavailable(
+            "timed out waiting for a queue, which may have no leader; the remaining messages were not moved",
+        )
+    };
     let done = tokio::time::timeout(PATIENCE + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
     let Redriven { moved, left, more } = done.map_err(gone)?;
     Ok(Json(RedriveRow { moved, left, more }))

@@ -26,8 +26,8 @@ pub(super) const LOCAL: &str = "/api/local/scheduled";
 
 /// Fields of the query for a page.
 pub(super) const PAGE: &[Field] = &[
-    may("count", Kind::Number, "so many at most: 100 if it is not said, 1000 at most"),
-    may("after", Kind::Text, "the `next` of the page before"),
+    may("count", Kind::Number, "messages per page, up to 1000; default: 100"),
+    may("after", Kind::Text, "the `next` value of the previous page"),
 ];
 
 /// Fields of the body that moves a message.
@@ -54,7 +54,7 @@ fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> Result<(QueueId,
 }
 
 fn not_delayed(exchange: &str) -> ApiError {
-    ApiError::bad_request(format!("nothing waits in exchange '{exchange}': its type is not x-delayed-message"))
+    ApiError::bad_request(format!("exchange '{exchange}' has no scheduled messages: its type is not x-delayed-message"))
 }
 
 /// A place in the order of due times: time and offset.
@@ -73,7 +73,9 @@ impl Page {
         let query = Query::parse(uri.query());
         let after = match query.text("after") {
             None => (0, 0),
-            Some(text) => place(text).ok_or_else(|| ApiError::bad_request("`after` is no `next` of a page"))?,
+            Some(text) => {
+                place(text).ok_or_else(|| ApiError::bad_request("`after` must be the `next` value of a page"))?
+            }
         };
         let count = query.number("count").map_err(|()| ApiError::bad_request("not_integer: `count`"))?;
         let count = count.map_or(USUAL, |count| usize::try_from(count).unwrap_or(MOST)).clamp(1, MOST);
@@ -120,8 +122,10 @@ pub(super) async fn list(
 ) -> Result<Json<ScheduledPage>, ApiError> {
     let page = Page::read(&uri)?;
     let (room, leader) = room(&api, &user, &vhost, &exchange)?;
-    let silent = |why: &str| ApiError::unavailable(format!("what waits in exchange '{exchange}' is not known: {why}"));
-    let leader = leader.ok_or_else(|| silent("no node leads its waiting room now"))?;
+    let silent = |why: &str| {
+        ApiError::unavailable(format!("cannot list the scheduled messages of exchange '{exchange}': {why}"))
+    };
+    let leader = leader.ok_or_else(|| silent("its delay queue has no leader"))?;
     let (count, after) = (page.count.to_string(), format!("{}-{}", page.after.0, page.after.1));
     let fields = [("vhost", &vhost), ("exchange", &exchange), ("count", &count), ("after", &after)];
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
@@ -129,7 +133,7 @@ pub(super) async fn list(
     let told = ask_each(&api, &user.authorization, paths, here(&api, room, &page)).await;
     match told.into_values().next() {
         Some(Ok(Some(page))) => Ok(Json(page)),
-        Some(Ok(None)) => Err(silent("its waiting room gets another leader, try again")),
+        Some(Ok(None)) => Err(silent("the leader of its delay queue is changing; try again")),
         Some(Err(why)) => Err(silent(&format!("its leader {why}"))),
         None => Err(silent(&format!("its leader {DOWN}"))),
     }
@@ -158,7 +162,7 @@ pub(super) async fn reschedule(
     // What is due at once still goes the same way.
     let pause = u32::try_from(pause.max(1)).map_err(|_| {
         ApiError::bad_request(format!(
-            "the new time is more than {} days away: no message may wait longer",
+            "the new time is more than {} days away, which is the maximum delay",
             u32::MAX / 86_400_000
         ))
     })?;
@@ -191,10 +195,10 @@ async fn change(
     match messages::send(api, user, vhost, publish).await? {
         Published { routed: true, outcome: Outcome::Kept } => Ok(StatusCode::NO_CONTENT),
         Published { outcome: Outcome::Refused, .. } => {
-            Err(ApiError::unavailable(format!("the waiting room of exchange '{exchange}' does not answer, try again")))
+            Err(ApiError::unavailable(format!("the delay queue of exchange '{exchange}' is unavailable; try again")))
         }
         _ => Err(ApiError::not_found(format!(
-            "no message '{id}' waits in exchange '{exchange}': it was delivered or cancelled, or never came"
+            "no scheduled message '{id}' in exchange '{exchange}': it was delivered, cancelled or never published"
         ))),
     }
 }

@@ -74,7 +74,7 @@ fn secret(catalog: &State) -> Option<hmac::Key> {
 /// Text that nobody can guess.
 fn random() -> Result<String, ApiError> {
     let octets: [u8; 32] = ring::rand::generate(&SystemRandom::new())
-        .map_err(|_| ApiError::unavailable("the system has no random numbers"))?
+        .map_err(|_| ApiError::unavailable("the system's random number generator failed"))?
         .expose();
     Ok(URL_SAFE_NO_PAD.encode(octets))
 }
@@ -159,7 +159,7 @@ pub(super) async fn begin(api: &Api, headers: &HeaderMap, user: &str) -> Result<
     };
     if !is_known {
         if version < 2 {
-            return Err(ApiError::unavailable("one can log in here when all nodes run this version of Warren"));
+            return Err(ApiError::unavailable("the management page requires all nodes to run this version of Warren"));
         }
         // If two nodes do this at once, the later secret counts, and one user has to log in again.
         let value = format!("\"{}{}\"", random()?, random()?);

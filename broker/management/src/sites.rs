@@ -126,7 +126,7 @@ pub(super) async fn admit(
 ) -> Result<Json<()>, ApiError> {
     let given = sites::admits(&api.cluster.catalog(), &site);
     if given.is_empty() {
-        return Err(ApiError::not_found(format!("site '{site}' is not given up for lost")));
+        return Err(ApiError::not_found(format!("site '{site}' is not marked as lost")));
     }
     for key in given {
         api.cluster.propose(&user.name, Command::ClearParameter { key }).await?;

@@ -133,11 +133,11 @@ async fn a_node_that_reads_its_disk_lives_and_says_what_it_does() {
     for path in ["/health", "/health/ready", "/api/nodes"] {
         let error = served.get("", path).await.unwrap_err();
         let told = (error.status(), error.to_string());
-        assert_eq!(told, (Some(503), "node-1 is starting: it reads its data folder".to_owned()));
+        assert_eq!(told, (Some(503), "node-1 is starting: reading its data directory".to_owned()));
     }
     waits.send_replace(Some("no space".to_owned()));
     let error = served.get("", "/health").await.unwrap_err();
-    assert_eq!(error.to_string(), "node-1 waits until it can read its data folder: no space");
+    assert_eq!(error.to_string(), "node-1 cannot read its data directory yet: no space");
 }
 
 /// All endpoints report the same outage while too few nodes are up.
@@ -277,7 +277,7 @@ async fn looking_takes_a_tag_and_changing_takes_an_administrator() {
     served.ask("boss", lift).await.unwrap();
     let unknown = |client: Client| client.put::<()>("/api/user-limits/boss", &json!({"max-queues": 5}));
     let error = served.ask("boss", unknown).await.unwrap_err();
-    assert_eq!(error.to_string(), "there is no limit 'max-queues', expected max-connections or max-channels");
+    assert_eq!(error.to_string(), "unknown limit 'max-queues', expected max-connections or max-channels");
     let vhosts = json!([{"name": "/", "limits": {}}, {"name": "new/one", "limits": {"max-queues": 5}}]);
     let told = served.get("boss", "/api/vhosts").await.unwrap();
     assert_eq!(json!([only(&told[0], &vhosts[0]), only(&told[1], &vhosts[1])]), vhosts);
@@ -384,7 +384,7 @@ async fn operators_act_on_queues() {
         move |client: Client| client.post::<()>("/api/queues/%2F/orders/actions", &body)
     };
     let error = served.ask("boss", act("elect")).await.unwrap_err();
-    assert_eq!(error.to_string(), "'elect' can be done when all nodes run this version of Warren");
+    assert_eq!(error.to_string(), "'elect' requires all nodes to run this version of Warren");
     served.cluster.agree(&Command::RaiseVersion { to: 1 });
     let error = served.ask("boss", act("elect")).await.unwrap_err();
     assert!(error.to_string().contains("queue 'orders' in vhost '/' has a leader"), "{error}");

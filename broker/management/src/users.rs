@@ -26,11 +26,11 @@ pub(super) const PUT: &[Field] = &[
         "administrator, monitoring, policymaker, management or others; needed for RabbitMQ's form",
     ),
     may("password", Kind::Text, "the new password"),
-    may("password_hash", Kind::Text, "instead of it: its hash in base64; empty: no login by password"),
-    may("hashing_algorithm", Kind::Text, "what made the hash; if it is not said, its length tells"),
+    may("password_hash", Kind::Text, "instead of a password: its hash in base64; empty disables password login"),
+    may("hashing_algorithm", Kind::Text, "the hash algorithm; default: inferred from the hash's length"),
     may("limits", Kind::Object, "max-connections, max-channels"),
     may("permissions", Kind::Object, "of a new user, by virtual host: configure, write and read"),
-    may("create", Kind::Flag, "Warren's form: whether the user has to be new; what is not said stays as it is"),
+    may("create", Kind::Flag, "Warren extension: whether the user must be new; omitted fields stay unchanged"),
 ];
 
 /// Fields of the body that deletes several users.
@@ -153,7 +153,7 @@ pub(super) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result
     limits::amend_user(&body.object("limits"), &mut wanted)?;
     let mut permitted = Vec::new();
     for (vhost, may) in body.object("permissions") {
-        let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions are to be objects")) };
+        let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions must be objects")) };
         permitted.push((vhost, permissions::read(&Body::of(may, permissions::PUT)?)?));
     }
     api.cluster.propose(by, Command::PutUser { name: name.to_owned(), password_hash, tags }).await?;

@@ -49,7 +49,7 @@ pub(crate) enum Failure {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The queue was deleted, or its node is gone.
-    #[error("the consumer was cancelled: the queue is gone, or its node is")]
+    #[error("the consumer was cancelled: the queue was deleted or its node is down")]
     Cancelled,
 }
 
@@ -93,9 +93,9 @@ pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector
         }
         failures += 1;
         if failures > USUAL && failures.is_power_of_two() {
-            warn!(of = %plan, %error, failures, "a coordinator was interrupted");
+            warn!(of = %plan, %error, failures, "prepared-message coordinator interrupted");
         } else {
-            debug!(of = %plan, %error, failures, "a coordinator was interrupted");
+            debug!(of = %plan, %error, failures, "prepared-message coordinator interrupted");
         }
         tokio::select! {
             () = sleep(wait) => wait = (wait * 2).min(AGAIN_MOST),
@@ -146,7 +146,7 @@ impl<'a> Run<'a> {
     }
 
     async fn run(mut self, stop: &CancellationToken) -> Result<(), Failure> {
-        info!(of = %self.plan, exchange = self.plan.settings.exchange, "a coordinator runs");
+        info!(of = %self.plan, exchange = self.plan.settings.exchange, "prepared-message coordinator running");
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut drained_by: Option<Instant> = None;
@@ -176,7 +176,7 @@ impl<'a> Run<'a> {
         }
         // An orderly close makes sure that the acknowledgements take effect.
         if !matches!(timeout(DRAIN, self.client.close()).await, Ok(Ok(()))) {
-            debug!(of = %self.plan, "a coordinator's connection did not end in order");
+            debug!(of = %self.plan, "the coordinator's connection did not close cleanly");
         }
         Ok(())
     }
@@ -207,10 +207,10 @@ impl<'a> Run<'a> {
             let Prepared { exchange, check_queue, .. } = &self.plan.settings;
             match ticket.errand {
                 Errand::Commit => {
-                    self.warn(&format!("no queue behind exchange '{exchange}' takes a committed message"))
+                    self.warn(&format!("no queue bound to exchange '{exchange}' accepts a committed message"))
                 }
-                Errand::Question(_) => self.warn(&format!("queue '{check_queue}' does not take a question")),
-                Errand::Hold(_) => self.warn(&format!("queue '{}{HELD}' does not take a message", self.plan.queue)),
+                Errand::Question(_) => self.warn(&format!("queue '{check_queue}' does not accept a check-back")),
+                Errand::Hold(_) => self.warn(&format!("queue '{}{HELD}' does not accept a message", self.plan.queue)),
             }
         }
         self.undecided.answered(ticket, arrived, now);
@@ -283,7 +283,7 @@ impl<'a> Run<'a> {
             self.client.out.arguments(CHANNEL, &declare);
         }
         if self.undecided.is_full() {
-            self.warn("more messages are undecided than there is room for: the others wait in the queue");
+            self.warn("the limit of undecided messages is reached: further messages wait in the queue");
         }
     }
 

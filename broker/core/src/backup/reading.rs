@@ -32,7 +32,7 @@ enum Unreadable {
     Store(#[from] StoreError),
     #[error(transparent)]
     Log(#[from] RecoveryError),
-    #[error("the copy on this node is damaged")]
+    #[error("the replica on this node is corrupt")]
     Damaged,
 }
 
@@ -315,6 +315,6 @@ mod tests {
         // What the last entries did is in these only.
         damage(9);
         let (messages, notes) = read_out(&leader.database, &[QUEUE], || {});
-        assert!(messages.is_empty() && matches!(&notes[1], Note::Failed(why) if why.contains("damaged")), "{notes:?}");
+        assert!(messages.is_empty() && matches!(&notes[1], Note::Failed(why) if why.contains("corrupt")), "{notes:?}");
     }
 }

@@ -69,10 +69,10 @@ pub enum FormatError {
     #[error("it was changed or damaged: its checksum is wrong")]
     Checksum,
     /// They were written by a later version.
-    #[error("a later version of Warren has written it (kind {0})")]
+    #[error("it was written by a later version of Warren (kind {0})")]
     Kind(u8),
     /// The checksum is right, and the content makes no sense.
-    #[error("it makes no sense")]
+    #[error("it is malformed")]
     Malformed,
 }
 

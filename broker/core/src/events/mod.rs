@@ -170,12 +170,12 @@ pub async fn publish(mut told: Told, broker: Arc<dyn Broker>) {
             Some((routing.route(VHOST, &exchange, &[&key], None)?, message))
         });
         if timeout(PATIENCE, channel.publish_all(routed.collect())).await.is_err() {
-            warn!("a queue that is bound to {EVENTS} or {LOG} does not answer: it may lack what it was told last");
+            warn!("a queue bound to {EVENTS} or {LOG} is not responding: it may miss recent events");
             channel = LocalChannel::open(Arc::clone(&broker));
         }
         let lost = told.lost.swap(0, Relaxed);
         if lost > 0 {
-            warn!(lost, "more happened than the queues that are bound to {EVENTS} and {LOG} could be told");
+            warn!(lost, "dropped events: the queues bound to {EVENTS} and {LOG} cannot keep up");
         }
     }
 }

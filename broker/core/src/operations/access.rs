@@ -128,7 +128,7 @@ impl Access {
             None if !self.is_link && drained.is_some() => return drained,
             // A link fetches different messages from a drained site, so it has to start again.
             Some(told) if told.drained == drained.is_none() => {
-                return Some("whether this site is drained has changed: connect again".to_owned());
+                return Some("this site's drain state has changed: reconnect".to_owned());
             }
             _ => {}
         }

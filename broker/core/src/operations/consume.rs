@@ -118,7 +118,7 @@ impl Operations<'_> {
         }
         if !sites::shares_queue(self.catalog, &self.access.vhost, consuming.queue, site) {
             return Err(OperationError::PreconditionFailed(format!(
-                "no multi-active policy shares {resource} with a site '{site}', or that is given up for lost"
+                "no multi-active policy shares {resource} with site '{site}', or that site is marked as lost"
             )));
         }
         Ok(Some(Bytes::copy_from_slice(site.as_bytes())))

@@ -16,7 +16,7 @@ pub(super) fn check(catalog: &State, vhost: &str, exchange: &str, properties: &B
     let Ok(properties) = Properties::parse(properties) else { return Ok(()) };
     let why = match order::read(&properties) {
         Err(missing) => missing,
-        Ok(Some(_)) if !catalog.reschedules() => "not all nodes of the cluster run a version that knows it",
+        Ok(Some(_)) if !catalog.reschedules() => "not all nodes of the cluster run a version that supports it",
         Ok(_) => return Ok(()),
     };
     let text = format!("invalid {} for exchange '{exchange}' in vhost '{vhost}': {why}", order::HEADER);

@@ -72,7 +72,7 @@ impl Reader<'_> {
         self.pulse.is_listening.store(true, Relaxed);
         let length = self.from.read_u32().await? as usize;
         if length > longest {
-            return Err(io::Error::other(format!("a frame of {length} bytes, where {longest} are allowed")));
+            return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {longest}")));
         }
         let mut frame = BytesMut::with_capacity(length).limit(length);
         self.pulse.is_silent.store(false, Relaxed);
@@ -190,7 +190,7 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
         }
     };
     let Err(status) =
-        links.stop.run_until_cancelled(served).await.unwrap_or(Err(Status::unavailable("the node stops")));
+        links.stop.run_until_cancelled(served).await.unwrap_or(Err(Status::unavailable("the node is stopping")));
     tracing::debug!(%status, "a peer's stream ended");
     // The peer may be gone.
     let _ = timeout(config.handshake, writer.send(LinkAnswer { welcome: None, refusal: status.message().to_owned() }))

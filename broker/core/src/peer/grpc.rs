@@ -59,7 +59,7 @@ impl Link for Service {
         tokio::spawn(async move {
             let ended = tokio::select! {
                 ended = listening => ended,
-                () = links.stop.cancelled() => Err(Status::unavailable("the node stops")),
+                () = links.stop.cancelled() => Err(Status::unavailable("the node is stopping")),
                 // The peer has closed the connection.
                 () = answers.closed() => Ok(()),
             };

@@ -24,7 +24,7 @@ pub(super) struct Incoming {
 impl Incoming {
     /// Accepts a stream by its first turn, and returns it with the answer to that.
     pub(super) fn admit(links: Arc<Inner>, first: Turn) -> Result<(Self, LinkAnswer), Status> {
-        let hello = first.hello.ok_or_else(|| Status::invalid_argument("the first turn is not a hello"))?;
+        let hello = first.hello.ok_or_else(|| Status::invalid_argument("the first message is not a hello"))?;
         let from = check(&hello, &links)?;
         let (stream, changed) =
             links.peers.greeted(from).map_err(|stale| Status::failed_precondition(stale.to_string()))?;
@@ -53,7 +53,7 @@ impl Incoming {
             decoded.push((queue, message));
         }
         let share = u32::try_from(weight.min(links.config.window)).unwrap_or(u32::MAX);
-        let gone = |_| Status::unavailable("the node stops");
+        let gone = |_| Status::unavailable("the node is stopping");
         let mut permit = window.clone().acquire_many_owned(share).await.map_err(gone)?;
         loop {
             changed.mark_unchanged();
@@ -62,7 +62,7 @@ impl Incoming {
                 Taken::Yes => return Ok(()),
                 Taken::NotYet(messages, room) => (decoded, permit) = (messages, room),
             }
-            changed.changed().await.map_err(|_| Status::aborted("the peer is forgotten"))?;
+            changed.changed().await.map_err(|_| Status::aborted("the peer was removed from the cluster"))?;
         }
     }
 }
@@ -78,7 +78,7 @@ fn check(hello: &Hello, links: &Inner) -> Result<Process, Status> {
     let me = links.config.me;
     if hello.protocol != PROTOCOL {
         return Err(Status::failed_precondition(format!(
-            "protocol {} is spoken here, not {}",
+            "this node uses protocol version {}, not {}",
             PROTOCOL, hello.protocol
         )));
     }

@@ -220,7 +220,7 @@ impl Turns {
 pub(super) enum DialError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("it knows no plain frames")]
+    #[error("the peer does not support plain frames")]
     NoFrames,
     #[error("cannot connect: {0}")]
     Connect(#[from] tonic::transport::Error),
@@ -230,11 +230,11 @@ pub(super) enum DialError {
     Refused(#[from] Status),
     #[error("the answer names no process")]
     NoWelcome,
-    #[error("node {0} answers there")]
+    #[error("the address belongs to node {0}")]
     OtherNode(NodeId),
     #[error(transparent)]
     Stale(#[from] super::state::Stale),
-    #[error("it does not take what is sent: more than {0} bytes have waited for too long")]
+    #[error("the peer is not reading: more than {0} bytes have been queued for too long")]
     Overflow(usize),
     #[error("it ended the stream")]
     Ended,

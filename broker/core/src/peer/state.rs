@@ -32,7 +32,7 @@ pub struct LinkView {
 /// The error for a process or stream that has been replaced by a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Stale {
-    #[error("node {} has been met as boot {newer} already; this is boot {}", .process.node, .process.boot)]
+    #[error("node {} has already connected with boot number {newer}; this is boot number {}", .process.node, .process.boot)]
     OlderBoot { process: Process, newer: u64 },
     #[error("the stream has been replaced by another one")]
     Replaced,

@@ -387,12 +387,12 @@ async fn strangers_are_refused_with_the_reason() {
     type Spoil = fn(&mut Hello);
     let cases: [(Spoil, &str); 6] = [
         (|hello| hello.cluster = 78, "belongs to cluster 000000000000004d, not to 000000000000004e"),
-        (|hello| hello.protocol = 99, "protocol 1 is spoken here, not 99"),
+        (|hello| hello.protocol = 99, "this node uses protocol version 1, not 99"),
         (|hello| hello.to = 5, "this is node 1, not 5"),
         (|hello| hello.from = Some(messages::process_out(process(1, 9))), "two nodes have the same name"),
         (
             |hello| hello.from = Some(messages::process_out(process(2, 0))),
-            "has been met as boot 1 already; this is boot 0",
+            "has already connected with boot number 1; this is boot number 0",
         ),
         (|hello| hello.from = None, "the hello names no process"),
     ];
@@ -402,7 +402,7 @@ async fn strangers_are_refused_with_the_reason() {
     }
     let mut client = LinkClient::connect(format!("http://{}", a.address)).await.unwrap();
     let nothing = client.link(tokio_stream::once(Turn::default())).await.err().unwrap();
-    assert_eq!(nothing.message(), "the first turn is not a hello");
+    assert_eq!(nothing.message(), "the first message is not a hello");
     // The existing link is not affected.
     assert!(a.links.view().iter().any(|view| view.node == NodeId(2) && view.up && view.ups == 1));
 }

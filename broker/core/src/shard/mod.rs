@@ -76,7 +76,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The system cannot start another thread.
-    #[error("no thread for the disk: {0}")]
+    #[error("cannot start the storage thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
@@ -139,9 +139,9 @@ impl Shards {
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
             let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
             tokio::spawn(watch(driver.run(mails), || {
-                tracing::error!("a shard of this node has failed, see the panic above: the node starts again");
+                tracing::error!("a shard has failed (see the panic above): restarting the node");
                 let error = restart::in_place();
-                tracing::error!(%error, "the node cannot start again by itself; this process ends");
+                tracing::error!(%error, "cannot restart the node automatically: exiting");
                 std::process::abort()
             }));
         }
@@ -328,10 +328,10 @@ async fn watch(shard: impl Future<Output = ()> + Send + 'static, panicked: impl 
 /// program is started again and waits until there is more.
 fn fatal(what: &str, error: &StoreError) -> ! {
     if is_shortage(error) {
-        tracing::error!(%error, "{what}; this node starts again, and waits until the cause is gone");
+        tracing::error!(%error, "{what}; restarting the node, which waits until the cause is fixed");
         let error = restart::in_place();
-        tracing::error!(%error, "the node cannot start again by itself");
+        tracing::error!(%error, "cannot restart the node automatically");
     }
-    tracing::error!(%error, "{what}; this process ends, start the node again once the cause is gone");
+    tracing::error!(%error, "{what}; exiting: restart the node once the cause is fixed");
     std::process::abort()
 }

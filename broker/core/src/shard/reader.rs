@@ -58,7 +58,7 @@ fn read(store: &dyn LogStore, request: &ReadRequest) -> Vec<Bytes> {
         match store.read(request.queue, request.first, request.max_bytes) {
             Ok(entries) => return entries,
             Err(error) if is_shortage(&error) => {
-                tracing::warn!(%error, queue = request.queue.0, "a read of the log has to wait");
+                tracing::warn!(%error, queue = request.queue.0, "a read of the log is delayed");
                 std::thread::sleep(AGAIN);
             }
             // An entry is missing or damaged. This node must stop vouching for its copy (§5.4).

@@ -12,7 +12,7 @@ use warren_store::{LogStore, StoreError};
 /// A queue's stored data can be read, but are not a log that this version understands.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node's copy makes no sense: {0}. Move the data folder away and start the node with an empty one; \
+    "this node's replica is corrupt: {0}. Move the data directory away and start the node with an empty one; \
      it fetches its queues from their other replicas"
 )]
 pub struct RecoveryFailure(#[from] RecoveryError);
@@ -42,7 +42,7 @@ pub(super) fn replicas(
         streamed?;
         let replica = Replica::new(me, recovery, settings.clone());
         if let Some(Damage { entry, .. }) = replica.damage().filter(|damage| !damage.unsynced) {
-            tracing::error!(queue = %stored.queue, %entry, "an entry of this node's copy is damaged");
+            tracing::error!(queue = %stored.queue, %entry, "an entry of this node's replica is corrupt");
         }
         found(stored.queue, replica);
     }

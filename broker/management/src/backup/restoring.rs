@@ -33,8 +33,8 @@ pub(crate) const BROUGHT: &str = "/api/local/brought";
 
 /// Fields of the query that say where the messages were saved.
 pub(crate) const FROM: &[Field] = &[
-    must("cluster", Kind::Number, "the number of the cluster where they were saved"),
-    must("queue", Kind::Number, "the id that the queue had there"),
+    must("cluster", Kind::Number, "the id of the cluster that the backup was taken from"),
+    must("queue", Kind::Number, "the queue's id in that cluster"),
 ];
 
 /// A batch has no more messages, and is over when it has this many octets. The next one waits until all
@@ -68,7 +68,7 @@ fn find(catalog: &State, vhost: &str, name: &str) -> Result<Target, ApiError> {
 fn home(query: &Query, vhost: &str, name: &str) -> Result<RemoteQueue, ApiError> {
     let number = |key: &str| match query.number(key) {
         Ok(Some(number)) => Ok(number),
-        _ => Err(ApiError::bad_request(format!("`{key}` is to be a number"))),
+        _ => Err(ApiError::bad_request(format!("`{key}` must be a number"))),
     };
     Ok(origin::queue(number("cluster")?, vhost, name, QueueId(number("queue")?)))
 }
@@ -94,16 +94,16 @@ async fn known(
     (vhost, name): (&str, &str),
     (queue, home): (QueueId, RemoteQueue),
 ) -> Result<RangeSet, ApiError> {
-    let silent = |why: &str| ApiError::unavailable(format!("queue '{name}' takes nothing now: {why}"));
+    let silent = |why: &str| ApiError::unavailable(format!("queue '{name}' is unavailable: {why}"));
     let leader = api.cluster.catalog().queue(queue).and_then(|queue| queue.assignment.leader);
-    let leader = leader.ok_or_else(|| silent("no node leads it"))?;
+    let leader = leader.ok_or_else(|| silent("it has no leader"))?;
     let place =
         form_urlencoded::Serializer::new(String::new()).append_pair("vhost", vhost).append_pair("name", name).finish();
     let path = format!("{BROUGHT}?{place}&{}", uri.query().unwrap_or_default());
     let told = ask_each(api, &user.authorization, BTreeMap::from([(leader.node, path)]), here(api, queue, home)).await;
     match told.into_values().next() {
         Some(Ok(Some(ranges))) => Ok(ranges.into_iter().map(|(start, end)| start..end).collect()),
-        Some(Ok(None)) => Err(silent("it gets another leader")),
+        Some(Ok(None)) => Err(silent("its leader is changing")),
         Some(Err(why)) => Err(silent(&format!("its leader {why}"))),
         None => Err(silent(&format!("its leader {DOWN}"))),
     }

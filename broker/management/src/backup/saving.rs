@@ -35,7 +35,7 @@ pub(crate) const LOCAL: &str = "/api/local/backup";
 
 /// Fields of the query for a backup.
 pub(crate) const ONLY: &[Field] =
-    &[may("vhost", Kind::Text, "only what is in this virtual host"), may("queue", Kind::Text, "only this queue of it")];
+    &[may("vhost", Kind::Text, "only this virtual host"), may("queue", Kind::Text, "only this queue")];
 
 /// How long nodes hold up their writes at first, and at most. It is doubled until all of them answer in
 /// time.
@@ -75,7 +75,7 @@ pub(crate) async fn save(user: User, Shared(api): Shared<Api>, uri: Uri) -> Resu
     // A leader that has lost its queue without knowing may lack what its successor has confirmed.
     tokio::time::timeout(PATIENCE, api.cluster.catch_up())
         .await
-        .map_err(|_| ApiError::unavailable("no backup now: this node cannot reach most of the others"))?;
+        .map_err(|_| ApiError::unavailable("cannot take a backup: this node cannot reach a majority of the nodes"))?;
     {
         let catalog = api.cluster.catalog();
         plan.queues = std::iter::zip(plan.queues, epochs)
@@ -83,13 +83,13 @@ pub(crate) async fn save(user: User, Shared(api): Shared<Api>, uri: Uri) -> Resu
                 // What was deleted meanwhile needs no backup.
                 let present = catalog.queue(QueueId(queue.id))?.assignment.epoch;
                 if present != epoch && queue.unreadable.is_none() {
-                    queue.unreadable = Some("another node has taken it over just then: try again".to_owned());
+                    queue.unreadable = Some("its leader has just changed: try again".to_owned());
                 }
                 Some(queue)
             })
             .collect();
     }
-    info!(user = user.name, queues = plan.queues.len(), "administrator takes a backup");
+    info!(user = user.name, queues = plan.queues.len(), "an administrator is taking a backup");
     let plan = serde_json::to_value(plan).map_err(|error| ApiError::unavailable(error.to_string()))?;
     Ok(stream(mix(note(Note::Plan(plan)), sources)))
 }
@@ -120,7 +120,7 @@ fn select(api: &Api, scope: &Scope<'_>) -> Result<Selection, ApiError> {
                 shares.entry(leader.node).or_default().push(id);
                 None
             }
-            None => Some("it is down: no node leads it".to_owned()),
+            None => Some("it is down: it has no leader".to_owned()),
         };
         epochs.push(queue.assignment.epoch);
         plan.queues.push(PlannedQueue { id: id.0, vhost: queue.vhost.clone(), name: queue.name.clone(), unreadable });
@@ -197,9 +197,9 @@ async fn keep(
                     continue;
                 }
                 Err(why) => why,
-                Ok(_) => "did not begin to read its queues".to_owned(),
+                Ok(_) => "did not start reading its queues".to_owned(),
             };
-            return Err(ApiError::unavailable(format!("no backup now: {} {why}", name(api, source.node))));
+            return Err(ApiError::unavailable(format!("cannot take a backup: {} {why}", name(api, source.node))));
         }
         // All moments lie after `begun`, and each was held for as long as `hold`.
         if shares.len() < 2 || begun.elapsed() <= hold {
@@ -207,7 +207,7 @@ async fn keep(
         }
         hold *= 2;
         if hold > LONGEST_HOLD {
-            let why = "no backup now: the nodes answer too slowly to keep the same moment";
+            let why = "cannot take a backup: the nodes respond too slowly for a consistent snapshot";
             return Err(ApiError::unavailable(why));
         }
     }

@@ -13,7 +13,7 @@ pub(super) fn export(catalog: &State, configured_name: &str, version: &str, only
         "rabbit_version": version, "rabbitmq_version": version, "product_name": "RabbitMQ", "product_version": version,
         "rabbitmq_definition_format": if only.is_none() { "cluster" } else { "single_virtual_host" },
         "original_cluster_name": configured_name,
-        "explanation": "Exported by Warren; RabbitMQ imports it, too",
+        "explanation": "Exported by Warren; compatible with RabbitMQ",
     });
     let is_meant = |row: &Value| only.is_none_or(|only| row["vhost"] == only);
     let filtered = |rows: Vec<Value>| rows.into_iter().filter(is_meant).collect::<Vec<_>>();

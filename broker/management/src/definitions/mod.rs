@@ -34,12 +34,12 @@ use crate::{Api, ApiError, Cluster, overview, parameters};
 pub(crate) use import::Draft;
 
 /// Query parameters of an export.
-pub(crate) const DOWNLOAD: &[Field] = &[may("download", Kind::Text, "the name of a file that browsers save")];
+pub(crate) const DOWNLOAD: &[Field] = &[may("download", Kind::Text, "a file name for the browser's download")];
 
 /// Query parameters of an import.
 pub(crate) const HOW: &[Field] = &[
-    may("check", Kind::Flag, "says what would come of it, and changes nothing"),
-    may("skip_mistakes", Kind::Flag, "imports everything else; without it one mistake is enough to change nothing"),
+    may("check", Kind::Flag, "validate only; change nothing"),
+    may("skip_mistakes", Kind::Flag, "import the valid entries; by default one error rejects the whole file"),
 ];
 
 fn exported(api: &Api, only: Option<&str>, uri: &Uri) -> Response {
@@ -97,7 +97,7 @@ impl FromRequest<Api> for Sent {
                 }
             }
         } else {
-            let reason = "definitions come as application/json, or as the field `file` of multipart/form-data";
+            let reason = "definitions must be sent as application/json, or as the field `file` of multipart/form-data";
             return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", reason));
         };
         let text = String::from_utf8(octets.into()).map_err(|error| unreadable(&error))?;

@@ -17,15 +17,17 @@ use crate::{Api, ApiError, in_time};
 
 /// Fields of the body that declares a queue.
 pub(crate) const DECLARE: &[Field] = &[
-    may("durable", Kind::Flag, "whether it outlives restarts"),
-    may("auto_delete", Kind::Flag, "whether it goes with its last consumer"),
+    may("durable", Kind::Flag, "whether it survives restarts"),
+    may("auto_delete", Kind::Flag, "whether it is deleted when its last consumer leaves"),
     may("arguments", Kind::Object, "such as x-queue-type"),
-    may("node", Kind::Text, "a node of the cluster; who leads the queue is for its policy to say"),
+    may("node", Kind::Text, "a node of the cluster; the queue's policy selects the leader"),
 ];
 
 /// Conditions for the deletion of a queue, as query parameters.
-pub(crate) const DELETE: &[Field] =
-    &[may("if-empty", Kind::Flag, "only without messages"), may("if-unused", Kind::Flag, "only without consumers")];
+pub(crate) const DELETE: &[Field] = &[
+    may("if-empty", Kind::Flag, "only if it has no messages"),
+    may("if-unused", Kind::Flag, "only if it has no consumers"),
+];
 
 type Named = Path<(String, String)>;
 

@@ -44,8 +44,8 @@ const PART: usize = 1_000;
 /// Query parameters of lists of queues, besides those of all lists.
 pub(crate) const FILTER: &[Field] = &[
     may("vhost", Kind::Text, "only queues of this virtual host"),
-    may("disable_stats", Kind::Flag, "only what was declared"),
-    may("enable_queue_totals", Kind::Flag, "the numbers of messages nevertheless"),
+    may("disable_stats", Kind::Flag, "omit statistics"),
+    may("enable_queue_totals", Kind::Flag, "with disable_stats: include message counts"),
 ];
 
 /// Answers that concurrent requests share.

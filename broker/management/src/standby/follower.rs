@@ -112,7 +112,7 @@ impl Round<'_> {
         if missing == 0 && settled.is_empty() && !original.is_changing {
             level.push(queue);
         }
-        let damaged = || conflict(format!("messages of queue '{}' were damaged on their way", copy.name));
+        let damaged = || conflict(format!("messages of queue '{}' were corrupted in transit", copy.name));
         let messages = messages(original.messages).ok_or_else(damaged)?;
         self.has_more |= missing > messages.len() as u64;
         if own.is_changing || messages.is_empty() && settled.is_empty() {

@@ -101,7 +101,7 @@ impl Leftover {
         if restored > 0 {
             tracing::info!(queue = name, vhost, messages = restored, "handed over to the active site");
         }
-        refused.map_or(Ok(()), |_| Err(self.stays("the queue there is full")))
+        refused.map_or(Ok(()), |_| Err(self.stays("the queue at the active site is full")))
     }
 }
 
@@ -119,12 +119,12 @@ async fn hand_over(pair: Pair<'_>, queue: QueueId) -> Result<(), ApiError> {
                 Ok(Record::Note(Note::Read { missing, .. })) if missing.is_empty() => {
                     return if batch.is_empty() { Ok(()) } else { leftover.send(pair, batch.freeze()).await };
                 }
-                _ => return Err(leftover.stays("its copy on this node cannot be read")),
+                _ => return Err(leftover.stays("its replica on this node cannot be read")),
             }
         }
         if batch.len() >= BATCH {
             leftover.send(pair, batch.split().freeze()).await?;
         }
     }
-    Err(leftover.stays("reading it broke off"))
+    Err(leftover.stays("reading it was interrupted"))
 }

@@ -46,13 +46,14 @@ impl Remote {
         request: impl Fn(&Client) -> Result<T, ClientError> + Send + Sync + 'static,
     ) -> Result<T, ApiError> {
         let request = Arc::new(request);
-        let mut why = "no address of it is known".to_owned();
+        let mut why = "its address is unknown".to_owned();
         for _ in &self.nodes {
             let node = Arc::clone(&self.nodes[self.failures.load(Relaxed) % self.nodes.len()]);
             let (request, (answer, answered)) = (Arc::clone(&request), tokio::sync::oneshot::channel());
             // Not a thread of the runtime: a node that stops would wait for it.
             let thread = std::thread::Builder::new().spawn(move || drop(answer.send(request(&node))));
-            thread.map_err(|error| ApiError::unavailable(format!("no thread to ask the other site: {error}")))?;
+            thread
+                .map_err(|error| ApiError::unavailable(format!("cannot start a request to the other site: {error}")))?;
             let error = match answered.await.map_err(|error| ApiError::unavailable(error.to_string()))? {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
@@ -87,5 +88,7 @@ pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, ApiError> {
 
 pub(super) fn decode<T: DeserializeOwned>(octets: &[u8]) -> Result<T, ApiError> {
     let decoded = octets.strip_prefix(&[FORMAT]).and_then(|rest| postcard::from_bytes(rest).ok());
-    decoded.ok_or_else(|| ApiError::bad_request("what the other site sent cannot be read: run one version at both"))
+    decoded.ok_or_else(|| {
+        ApiError::bad_request("cannot decode the other site's response: run the same version at both sites")
+    })
 }

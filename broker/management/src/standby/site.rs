@@ -53,13 +53,13 @@ impl Site {
     /// Fails if the role has changed since it was read. What was decided by it is out of date then.
     pub(super) fn still_holds(&self, api: &Api) -> Result<(), ApiError> {
         let holds = Self::of(&api.cluster.catalog()) == *self;
-        holds.then_some(()).ok_or_else(|| conflict("this site's role has changed meanwhile"))
+        holds.then_some(()).ok_or_else(|| conflict("this site's role has changed in the meantime"))
     }
 
     /// Gives the site its next role, at all nodes.
     pub(super) async fn change(&self, api: &Api, by: &str, to: Self) -> Result<(), ApiError> {
         if api.cluster.catalog().version() < SINCE {
-            return Err(conflict("some nodes of this site know no standby sites: upgrade them"));
+            return Err(conflict("some nodes of this site do not support standby sites: upgrade them"));
         }
         self.still_holds(api)?;
         let value = serde_json::to_string(&to).map_err(|error| ApiError::bad_request(error.to_string()))?;
@@ -74,7 +74,7 @@ impl Site {
 pub(super) fn may_copy(api: &Api, number: u64) -> Result<(), ApiError> {
     api.cluster.health().map_err(ApiError::unavailable)?;
     if api.cluster.numbers().lease_left == 0 {
-        return Err(ApiError::unavailable("the node is out of touch with its cluster"));
+        return Err(ApiError::unavailable("the node cannot reach its cluster"));
     }
     if number != api.cluster.cluster_number() {
         return Err(conflict("another cluster answers at its address"));

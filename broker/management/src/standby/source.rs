@@ -69,7 +69,7 @@ struct Wanted {
 pub(super) async fn changes(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
     let Question { cluster, copies } = decode(&body)?;
     if copies.len() > PAGE {
-        return Err(ApiError::bad_request(format!("ask about {PAGE} queues at most")));
+        return Err(ApiError::bad_request(format!("a request may name at most {PAGE} queues")));
     }
     may_copy(&api, cluster)?;
     let mut asking = JoinSet::new();

@@ -21,13 +21,14 @@ use crate::{Api, ApiError, body, in_time};
 
 pub(super) const FOLLOW: &[Field] = &[
     must("nodes", Kind::Texts, "the HTTP addresses of the active site's nodes"),
-    must("username", Kind::Text, "an administrator there"),
+    must("username", Kind::Text, "an administrator of the active site"),
     must("password", Kind::Text, "that user's password"),
-    may("authorities", Kind::Text, "a file on every node with the authorities of both sites' certificates"),
-    may("discard", Kind::Flag, "whether queues that are here may be deleted"),
+    may("authorities", Kind::Text, "a file on every node with the CA certificates of both sites"),
+    may("discard", Kind::Flag, "whether this site's existing queues may be deleted"),
     may("own_policies", Kind::Flag, "whether each site keeps its own policies"),
 ];
-pub(super) const FORCE: &[Field] = &[may("force", Kind::Flag, "without the other site, and without what only it has")];
+pub(super) const FORCE: &[Field] =
+    &[may("force", Kind::Flag, "take over without the other site; messages that only it has are lost")];
 
 /// The active site is asked to step down only if the standby lacks fewer messages.
 const NEAR: u64 = 100_000;
@@ -55,7 +56,7 @@ fn names_us(api: &Api, view: &StandbyView) -> bool {
 pub(super) async fn follow(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<Json<()>, ApiError> {
     let Follow { access, discard, own_policies } = body(&bytes)?;
     if access.nodes.iter().any(|node| node.contains('@')) {
-        return Err(ApiError::bad_request("give user and password beside the addresses, not in them"));
+        return Err(ApiError::bad_request("pass the user name and password separately, not in the addresses"));
     }
     let there = Remote::new(&access).view().await?;
     let (site, queues, first_copy, version) = {
@@ -63,7 +64,7 @@ pub(super) async fn follow(user: User, Shared(api): Shared<Api>, bytes: Bytes) -
         (Site::of(&catalog), catalog.queues().len(), catalog.next_queue().0, catalog.version())
     };
     if there.site.number == api.cluster.cluster_number() {
-        return Err(conflict("that is this site: name nodes of the active one"));
+        return Err(conflict("the address belongs to this site: specify nodes of the active site"));
     }
     if there.role != Role::Active {
         return Err(conflict(format!("site '{}' is not active", there.site.name)));
@@ -76,7 +77,7 @@ pub(super) async fn follow(user: User, Shared(api): Shared<Api>, bytes: Bytes) -
     let is_successor = names_us(&api, &there) && there.epoch > site.epoch;
     if queues > 0 && !(follows || is_successor || discard) {
         return Err(conflict(format!(
-            "this site has {queues} queues, which would be deleted: say --discard if they may go"
+            "this site's existing queues ({queues}) would be deleted: pass --discard to allow that"
         )));
     }
     let (first_copy, has_more) = match follows {
@@ -128,7 +129,7 @@ pub(super) async fn take_over(
         (Role::SteppedDown, _) => {
             return Err(conflict("this site has stepped down: take over at its standby, or here with --force"));
         }
-        _ => return Err(conflict("this site is active already")),
+        _ => return Err(conflict("this site is already active")),
     };
     // A client that goes away must not leave both sites without clients.
     let switched = tokio::spawn(async move {
@@ -188,7 +189,7 @@ async fn catch_up(pair: Pair<'_>, user: &User, is_enough: fn(bool, &Overall) -> 
         if waited > CATCH_UP {
             let StandbyLag { messages, unknown, .. } = overall.lag;
             return Err(conflict(format!(
-                "this site has not caught up: it lacks {messages} messages, and {unknown} queues cannot be compared"
+                "this site has not caught up (missing messages: {messages}; queues that cannot be compared: {unknown})"
             )));
         }
         tokio::time::sleep(SOON / 2).await;
