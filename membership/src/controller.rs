@@ -112,7 +112,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             (None, _) => tenure = None,
             (Some(term), Some(held)) if held.term == term => {}
             (Some(term), _) => {
-                tracing::info!(term, "this node leads the catalog");
+                tracing::info!(term, "this node is now the catalog leader");
                 tenure = Some(Tenure {
                     term,
                     since: Instant::now(),
@@ -157,18 +157,18 @@ async fn act(core: &Core, tenure: &mut Tenure, witnessed: &BTreeSet<Process>) ->
                 tenure.dropped.extend(view.departed);
                 if let Some(nodes) = elected {
                     if !nodes.is_empty() && nodes != tenure.told {
-                        tracing::info!(nodes, "these nodes are down: other nodes lead their queues");
+                        tracing::info!(nodes, "nodes are down; electing new leaders for their queues");
                     }
                     tenure.told = nodes;
                 }
             }
             Ok(Err(Denied::NotLeader)) => return false,
             Ok(Err(error)) => tracing::warn!(%error, "the controller's proposal failed"),
-            Err(_) => tracing::debug!("the controller's proposal is not answered"),
+            Err(_) => tracing::debug!("the controller's proposal timed out"),
         }
     }
     if let Err(error) = keep_voters(core).await {
-        tracing::debug!(%error, "the catalog's voters are not yet as they should be");
+        tracing::debug!(%error, "cannot update the catalog's voters yet");
     }
     busy
 }
@@ -258,7 +258,7 @@ async fn keep_voters(core: &Core) -> Result<(), Denied> {
         let learner = members.iter().copied().find(|id| !voters.contains(id) && live(*id) && caught_up(*id));
         if let Some(learner) = learner {
             raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true).await?;
-            tracing::info!(node = %NodeId(learner), "a node votes in the catalog from now on");
+            tracing::info!(node = %NodeId(learner), "promoted a node to catalog voter");
         }
     } else if voters.len() > wanted {
         let surplus = voters.iter().copied().filter(|id| *id != core.node().0).min_by_key(|id| live(*id));

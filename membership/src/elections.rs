@@ -203,9 +203,9 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
             Next::Stand => {
                 match sight.leader {
                     Some(leader) => {
-                        tracing::info!(node = %leader, "the catalog's leader is gone: standing for election")
+                        tracing::info!(node = %leader, "the catalog leader is down: starting an election")
                     }
-                    None => tracing::info!("the catalog has no leader: standing for election"),
+                    None => tracing::info!("the catalog has no leader: starting an election"),
                 }
                 // This fails only when Raft has stopped, and then no election is needed.
                 let _ = raft.trigger().elect().await;

@@ -86,10 +86,10 @@ impl Why {
         let here = nodes(roster);
         match self {
             Self::Nodes(expected) => missing(core, &here, *expected).await,
-            Self::Other(name) => format!("{name} is to form the cluster"),
+            Self::Other(name) => format!("{name} will form the cluster"),
             Self::FirstSeed => {
                 let seed = core.config.seeds.first().map_or("", String::as_str);
-                format!("the node at {seed}, which is listed first, is to form the cluster and is not here")
+                format!("the first seed, {seed}, forms the cluster and is not reachable")
             }
             Self::Word(why) => why.clone(),
         }
@@ -180,8 +180,8 @@ fn twin(core: &Core, roster: &Roster) -> Option<String> {
 /// The message for a node whose name is taken.
 pub(crate) fn same_name(core: &Core, at: &dyn std::fmt::Display) -> String {
     format!(
-        "another node named `{}` runs at {at}: give each node a `node.name` of its own, and start this one anew \
-         with an empty data folder",
+        "another node named `{}` is running at {at}: give each node a unique `node.name`, and restart this \
+         node with an empty data directory",
         core.config.node_name
     )
 }
@@ -189,11 +189,8 @@ pub(crate) fn same_name(core: &Core, at: &dyn std::fmt::Display) -> String {
 /// Says which nodes are here, how many are missing, and which seeds were not heard.
 async fn missing(core: &Core, here: &BTreeMap<NodeId, &Seen>, expected: usize) -> String {
     let names: Vec<&str> = here.values().map(|seen| seen.record.name.as_str()).collect();
-    let mut text = format!(
-        "{} of {expected} nodes are here ({}); the cluster forms with {expected}",
-        here.len(),
-        names.join(", ")
-    );
+    let mut text =
+        format!("found {} of {expected} nodes ({}); the cluster forms with {expected}", here.len(), names.join(", "));
     let mut silent = Vec::new();
     for seed in &core.config.seeds {
         match lookup_host(seed.as_str()).await {
@@ -208,7 +205,7 @@ async fn missing(core: &Core, here: &BTreeMap<NodeId, &Seen>, expected: usize) -
         }
     }
     if !silent.is_empty() {
-        text.push_str("; not heard: ");
+        text.push_str("; no response from: ");
         text.push_str(&silent.join(", "));
     }
     text
@@ -229,7 +226,9 @@ async fn ask(core: &Arc<Core>, roster: &Roster) -> Result<Step, MembershipError>
         }
         let name = &other.record.name;
         if let Err(denied) = ask_one(core, other).await {
-            return Ok(Step::Wait(Why::Word(format!("{name} does not let this node form the cluster yet: {denied}"))));
+            return Ok(Step::Wait(Why::Word(format!(
+                "{name} has not agreed that this node forms the cluster: {denied}"
+            ))));
         }
     }
     // This node may have promised to another one meanwhile.
@@ -246,7 +245,7 @@ async fn ask_one(core: &Core, other: &Seen) -> Result<(), Denied> {
     let question = to_wire(core.process, Some(core.peers.header(node)));
     match timeout(HASTE, client.may_form(question)).await {
         Ok(answer) => Ok(answer.map(drop)?),
-        Err(_) => Err(Denied::Unavailable("no answer".to_owned())),
+        Err(_) => Err(Denied::Unavailable("no response".to_owned())),
     }
 }
 
@@ -269,7 +268,7 @@ impl Core {
             Denied::Unavailable(if holder == self.process {
                 "it is about to form the cluster itself".to_owned()
             } else {
-                "it has promised that to another node".to_owned()
+                "it has agreed that another node forms the cluster".to_owned()
             })
         })
     }

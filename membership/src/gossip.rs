@@ -175,7 +175,7 @@ impl Gossip {
     /// Waits until gossip ends by itself, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
         match self.handle.termination_watcher().await {
-            Ok(()) => "without a reason".to_owned(),
+            Ok(()) => "no reason given".to_owned(),
             Err(error) => format!("{error:#}"),
         }
     }

@@ -34,9 +34,9 @@ pub struct Greeted {
 /// # Errors
 /// Why it does not answer, or does not let this node in.
 pub async fn greet(address: &str, trust: &Trust) -> Result<Option<Greeted>, String> {
-    let mut client = connect(address, trust).ok_or("this is no address")?;
+    let mut client = connect(address, trust).ok_or("invalid address")?;
     let asked = clock::wall();
-    let answer = timeout(PATIENCE, client.greet(Nothing {})).await.map_err(|_| "no answer")?;
+    let answer = timeout(PATIENCE, client.greet(Nothing {})).await.map_err(|_| "no response")?;
     let answered = clock::wall();
     match answer {
         Ok(greeting) => {

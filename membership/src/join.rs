@@ -132,8 +132,8 @@ async fn enter(core: &Arc<Core>) -> Result<(), MembershipError> {
             if core.waiting.is_due() {
                 let who =
                     seen.values().find(|seen| seen.record.cluster().is_some()).map_or("", |seen| &seen.record.name);
-                let why = if why.is_empty() { "its leader does not answer".to_owned() } else { why };
-                core.waiting.say(format!("to be admitted to the cluster of {who}: {why}"));
+                let why = if why.is_empty() { "its leader is not responding".to_owned() } else { why };
+                core.waiting.say(format!("joining the cluster of {who}: {why}"));
             }
         }
         // Look again when gossip has news, or after `LOOK` at the latest.
@@ -165,7 +165,7 @@ async fn ask_to_join(core: &Core, other: &Seen) -> Result<Result<ClusterId, Deni
             Denied::Refused(why) => Err(MembershipError::Refused(why)),
             denied => Ok(Err(denied)),
         },
-        Err(_) => Ok(Err(Denied::Unavailable(format!("{} does not answer", other.record.name)))),
+        Err(_) => Ok(Err(Denied::Unavailable(format!("{} is not responding", other.record.name)))),
     }
 }
 
@@ -298,6 +298,6 @@ async fn await_company(core: &Core) {
         }
     };
     if timeout(core.config.timing.form, complete).await.is_err() {
-        tracing::warn!(expected, "fewer nodes than expected are there; serving without them");
+        tracing::warn!(expected, "fewer nodes than expected have joined; starting without the others");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn stop_leading(core: &Core, wait: Duration) -> Led {
     if core.liveness.live_list().len() > 1 {
         let told = propose::persist(core, vec![Command::Stop { process: core.process }], Instant::now() + WORD).await;
         if let Err(error) = told {
-            tracing::warn!(%error, "the catalog was not told that this node stops; what it leads is elected for then");
+            tracing::warn!(%error, "cannot announce the shutdown; queues fail over after this node stops");
             return Led::default();
         }
     }
@@ -46,7 +46,7 @@ pub(crate) async fn stop_leading(core: &Core, wait: Duration) -> Led {
         }
         if said.elapsed() >= SAY {
             said = Instant::now();
-            tracing::info!(left.movable, left.waiting, "waiting for other nodes to take queues over");
+            tracing::info!(left.movable, left.waiting, "waiting for other nodes to take over queues");
         }
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return left },
@@ -63,7 +63,7 @@ pub(crate) async fn depart(core: &Core) {
     if core.liveness.live_list().len() > 1 {
         let departed = propose::persist(core, vec![Command::Depart { process: core.process }], Instant::now() + WORD);
         if let Err(error) = departed.await {
-            tracing::warn!(%error, "the other nodes find out by themselves that this one is gone");
+            tracing::warn!(%error, "cannot announce this node's departure; the other nodes will detect it");
         }
     }
 }
@@ -118,12 +118,12 @@ async fn hand_over(core: &Core) {
         match propose::persist(core, batch.to_vec(), deadline).await {
             Ok(answered) => handed += answered.outcomes.iter().filter(|outcome| outcome.is_ok()).count(),
             Err(error) => {
-                tracing::warn!(%error, "queues were not handed over; they are elected for when this node is gone");
+                tracing::warn!(%error, "cannot transfer leadership; queues fail over after this node stops");
                 break;
             }
         }
     }
     if all > 0 {
-        tracing::info!(handed, all, "handed over what was left");
+        tracing::info!(handed, all, "transferred leadership of the remaining queues");
     }
 }

@@ -99,7 +99,7 @@ pub enum MembershipError {
     #[error("gossip did not start: {0}")]
     Gossip(String),
     /// The data folder belongs to another cluster.
-    #[error("this data folder belongs to cluster {own}, the cluster at {at} is {theirs}")]
+    #[error("this data directory belongs to cluster {own}, the cluster at {at} is {theirs}")]
     OtherCluster {
         /// The cluster that the data folder belongs to.
         own: ClusterId,
@@ -109,7 +109,7 @@ pub enum MembershipError {
         at: SocketAddr,
     },
     /// A new node sees several clusters that have its cluster's name.
-    #[error("there are several clusters named `{name}` here ({found}); this node cannot tell which one to join")]
+    #[error("found several clusters named `{name}` ({found}); cannot decide which one to join")]
     SeveralClusters {
         /// The name.
         name: String,
@@ -117,11 +117,11 @@ pub enum MembershipError {
         found: String,
     },
     /// The cluster does not admit this node.
-    #[error("the cluster refuses this node: {0}")]
+    #[error("the cluster rejected this node: {0}")]
     Refused(String),
     /// The data folder was older than what this node had vouched for, so the node has given it the identity
     /// of a new disk (§5.5). Start the process again.
-    #[error("the data folder was put back to an older state: the node starts again as one with a new disk")]
+    #[error("the data directory was rolled back: the node restarts as if its disk were new")]
     BegunAnew,
     /// The catalog's data or settings are invalid.
     #[error("the catalog cannot start: {0}")]
@@ -268,7 +268,8 @@ impl Membership {
             Command::ApplyPolicies { policies, .. }
                 if policies.iter().map(Policy::version).max() > Some(self.state().version()) =>
             {
-                let text = "these policies ask for what not all nodes understand: they can be applied when all run this version";
+                let text = "these policies use features that some nodes do not support: apply them after all nodes are \
+                 upgraded";
                 Err(ProposeError::Unavailable(text.to_owned()))
             }
             other => Ok(other),

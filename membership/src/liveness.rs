@@ -195,7 +195,7 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     let refused = refuses(&core, suspect.node).await;
     liveness.suspicions.lock().probing.remove(&suspect);
     if refused {
-        tracing::info!(node = %suspect.node, "a node's streams were reset and its port refuses: taken for dead");
+        tracing::info!(node = %suspect.node, "node is down: its streams were reset and its port is closed");
         liveness.condemn(suspect);
         tell_leader(&core, suspect).await;
     }
@@ -300,7 +300,7 @@ fn note_strangers(core: &Core, roster: &Roster, known: &mut BTreeSet<Process>) {
                 at = %seen.record.catalog,
                 %theirs,
                 %own,
-                "a node of another cluster of the same name gossips here; it is not heard"
+                "ignoring gossip from another cluster with the same name"
             );
         }
     }

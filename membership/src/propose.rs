@@ -106,9 +106,9 @@ async fn settle(core: &Core, batch: Vec<Proposal>) {
         // lease, and this node may have lost its lease.
         Ok(answered) => match tokio::time::timeout_at(deadline, core.applies(answered.index)).await {
             Ok(()) => Ok(answered.outcomes),
-            Err(_) => {
-                Err(ProposeError::Unavailable("it was agreed on, and this node has yet to hear of it".to_owned()))
-            }
+            Err(_) => Err(ProposeError::Unavailable(
+                "the change is committed, but this node has not applied it yet".to_owned(),
+            )),
         },
         Err(error) => Err(error),
     };
@@ -154,12 +154,12 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
         if answer.outcomes.len() == commands.len() {
             Ok(answer)
         } else {
-            Err(Denied::Unavailable("an answer of another length".to_owned()))
+            Err(Denied::Unavailable("the response has the wrong length".to_owned()))
         }
     };
     tokio::time::timeout_at(until, answered)
         .await
-        .unwrap_or_else(|_| Err(Denied::Unavailable(format!("no answer from the leader, node {leader}"))))
+        .unwrap_or_else(|_| Err(Denied::Unavailable(format!("no response from the leader, node {leader}"))))
 }
 
 impl Core {
@@ -206,7 +206,7 @@ pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Ins
             postcard::from_bytes(&answer.body).map_err(|error| Denied::Unavailable(error.to_string()))
         };
         let answered = tokio::time::timeout_at(deadline, asked).await;
-        match answered.unwrap_or_else(|_| Err(Denied::Unavailable("no answer".to_owned()))) {
+        match answered.unwrap_or_else(|_| Err(Denied::Unavailable("no response".to_owned()))) {
             Ok(outcomes) => {
                 let refusal = outcomes.into_iter().find_map(Result::err);
                 return refusal.map_or(Ok(()), |refusal| Err(ProposeError::Refused(refusal)));

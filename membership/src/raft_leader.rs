@@ -19,7 +19,7 @@ use crate::raft::Outcomes;
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Denied {
     /// This node does not lead: ask another one.
-    #[error("not the catalog's leader")]
+    #[error("not the catalog leader")]
     NotLeader,
     /// It cannot be done at the moment: ask again.
     #[error("{0}")]
@@ -173,7 +173,9 @@ impl Core {
         }
         let other_disk = |other: &Process| other.incarnation != process.incarnation;
         if self.liveness.live_process(process.node).as_ref().is_some_and(other_disk) {
-            return Err(Denied::Unavailable(format!("a node named `{name}` with another data folder is alive")));
+            return Err(Denied::Unavailable(format!(
+                "a node named `{name}` is already running with another data directory"
+            )));
         }
         let _one_at_a_time = self.belonging.lock().await;
         let membership = raft.server_metrics().borrow().membership_config.clone();
@@ -192,7 +194,7 @@ impl Core {
             }
         }
         raft.add_learner(id, BasicNode::new(address), false).await?;
-        tracing::info!(node = name, %address, "a node joins the cluster");
+        tracing::info!(node = name, %address, "a node is joining the cluster");
         Ok(cluster)
     }
 
@@ -201,7 +203,7 @@ impl Core {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
         if self.liveness.live_process(node).is_some() {
-            return Err(Denied::Refused("the node is alive; stop it first".to_owned()));
+            return Err(Denied::Refused("the node is running; stop it first".to_owned()));
         }
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
         if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {

@@ -37,7 +37,7 @@ pub struct Recovery {
 pub fn recovery(database: Arc<Database>) -> Result<Recovery, MembershipError> {
     if database.cluster()?.is_none() {
         return Err(MembershipError::Catalog(
-            "this data folder belongs to no cluster: start the node, and it joins or forms one".to_owned(),
+            "this data directory belongs to no cluster: start the node to join or form one".to_owned(),
         ));
     }
     let (mut state, last) = read(&database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
@@ -59,7 +59,7 @@ impl Recovery {
     pub fn carry_out(self, address: &str) -> Result<(), MembershipError> {
         let Self { database, state, cluster, last, .. } = self;
         let failed = |error: StorageError| MembershipError::Catalog(error.to_string());
-        let last = last.ok_or_else(|| MembershipError::Catalog("it knows nothing of its cluster".to_owned()))?;
+        let last = last.ok_or_else(|| MembershipError::Catalog("the data directory contains no catalog".to_owned()))?;
         let own = database.node().0;
         let nodes = BTreeMap::from([(own, BasicNode::new(address))]);
         let membership = Membership::new(vec![BTreeSet::from([own])], nodes);

@@ -55,7 +55,7 @@ pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Vouches) -> 
             await_newer_disks(core, gossip, remembered).await;
             Ok(())
         }
-        Ok(()) => begin_anew(core, gossip, "a later start of this node is known to the others").await,
+        Ok(()) => begin_anew(core, gossip, "the other nodes have seen a later start of this node").await,
         Err(error) => begin_anew(core, gossip, &error.to_string()).await,
     }
 }
@@ -75,9 +75,9 @@ async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Vouches) {
         }
         if !in_force.is_empty() && core.waiting.is_due() {
             core.waiting.say(format!(
-                "the data folders of {} are older than what they had confirmed, and this node's is newer: if it joined \
-                 them, what only it has would be dropped. To go on with what it has, stop the others and say `warren \
-                 recover` here; to go on with what they have, empty this node's data folder",
+                "the data directories of {} were rolled back, and this node's data is newer: joining them \
+                 would discard the data that only this node has. To keep this node's data, stop the other \
+                 nodes and run `warren recover` here; to keep theirs, empty this node's data directory",
                 in_force.join(" and ")
             ));
         }
@@ -103,7 +103,7 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
         });
         if copied && Instant::now() >= gone {
             return Err(MembershipError::Refused(format!(
-                "another process runs with the data folder that this one is a copy of ({why})"
+                "this data directory is a copy of one that another running process uses ({why})"
             )));
         }
         let others = gossip.others_of(core.peers.cluster(), core.node()).len();
@@ -113,14 +113,14 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
         }
         if core.waiting.is_due() {
             core.waiting.say(format!(
-                "this node's data folder is older than what it had confirmed ({why}): it joins as one with a new disk \
-                 once most of the other nodes are there ({others} are, of {all} in all). If their disks are lost or \
-                 old too, `warren recover` makes the newest of them a cluster again"
+                "this node's data directory was rolled back ({why}): it rejoins as if its disk were new once \
+                 a majority of the other nodes is up ({others} up, {all} in total). If their data is also \
+                 lost or outdated, run `warren recover` on the node with the newest data"
             ));
         }
         tokio::time::sleep(LOOK).await;
     }
-    tracing::error!(%why, "this node's data folder is old: it starts again as one with a new disk");
+    tracing::error!(%why, "this node's data directory is outdated: restarting as if its disk were new");
     // So that nobody waits for this process when the next one starts.
     gossip.amend(|record| record.leaving = true).await;
     tokio::time::sleep(core.config.timing.gossip * 2).await;
@@ -171,7 +171,7 @@ pub(crate) async fn remember(core: &Core, gossip: &Gossip, before: &Vouches) -> 
     // Not awaited, since the disk may stall. The next write contains all of this.
     tokio::task::spawn_blocking(move || {
         if let Err(error) = vouches::remember(&database, &written) {
-            tracing::warn!(%error, "cannot note up to where the other nodes' stores are on disk");
+            tracing::warn!(%error, "cannot record the durable positions of the other nodes");
         }
     });
     vouches

@@ -70,7 +70,7 @@ impl Service {
 
 /// The message for a caller from another cluster.
 pub(crate) fn stranger(caller: ClusterId, own: ClusterId, core: &Core) -> String {
-    format!("this data folder belongs to cluster {caller}, the cluster at {} is {own}", core.address)
+    format!("this data directory belongs to cluster {caller}, the cluster at {} is {own}", core.address)
 }
 
 fn answer<A: Serialize>(answer: &A) -> Result<Response<Payload>, Status> {

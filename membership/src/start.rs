@@ -104,7 +104,7 @@ pub(crate) async fn run(
         .serve_with_incoming(warren_trust::connections(listener, core.config.trust.clone()));
     tokio::spawn(async move {
         if let Err(error) = server.await {
-            tracing::error!(%error, "the catalog's port failed");
+            tracing::error!(%error, "the catalog's listener failed");
         }
     });
     tokio::spawn(propose::forward(core.clone(), proposals));
@@ -173,7 +173,7 @@ async fn gossip_ended(core: &Core) -> String {
     if let Some(gossip) = core.gossip() {
         let reason = gossip.ended().await;
         if !core.is_stopping() {
-            return format!("gossip ended: {reason}");
+            return format!("gossip stopped: {reason}");
         }
     }
     std::future::pending().await

@@ -76,7 +76,7 @@ impl Wire {
             match self.wire.send_to(&datagram, to).await {
                 Ok(octets) => sent += octets,
                 // Gossip goes on with the next round, and with other nodes.
-                Err(error) => tracing::debug!(%to, %error, "a datagram was not sent"),
+                Err(error) => tracing::debug!(%to, %error, "cannot send a datagram"),
             }
         }
         sent
@@ -88,7 +88,7 @@ impl Wire {
             let (length, from) = match self.wire.recv_from(&mut self.buffer).await {
                 Ok(received) => received,
                 Err(error) if matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::ConnectionRefused) => {
-                    tracing::debug!(%error, "a datagram was not received");
+                    tracing::debug!(%error, "cannot receive a datagram");
                     continue;
                 }
                 Err(error) => return Err(error.into()),
@@ -139,7 +139,7 @@ impl Socket for Wire {
                     }
                 }
                 Err(_) => {
-                    tracing::debug!(%from, "gossip that cannot be read");
+                    tracing::debug!(%from, "ignoring malformed gossip");
                     self.coding = Coding::new(self.wire.local_addr()?).await?;
                     self.decoding = None;
                 }

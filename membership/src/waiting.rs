@@ -73,7 +73,7 @@ impl Core {
         let majority = || without_majority(self, &self.liveness.live().borrow());
         self.waiting.what().or_else(majority).or_else(|| {
             self.raft()?;
-            Some("the nodes are agreeing on who leads the catalog; this takes a moment".to_owned())
+            Some("a catalog leader election is in progress".to_owned())
         })
     }
 }
@@ -113,8 +113,8 @@ fn missing_for_majority(voters: usize, down: &[String], doubtful: &BTreeSet<Stri
     if down.len() < needed {
         let names = doubtful.join(" and ");
         return Some(format!(
-            "{missing} of {voters} nodes cannot take part yet: the data folder of {names} may be older than it was; \
-             `warren status` there says more"
+            "{missing} of {voters} nodes cannot vote yet: the data directory of {names} may have been rolled \
+             back; run `warren status` there for details"
         ));
     }
     let start = match needed {
@@ -123,7 +123,7 @@ fn missing_for_majority(voters: usize, down: &[String], doubtful: &BTreeSet<Stri
         _ => format!("{needed} of {}", down.join(", ")),
     };
     let are = if missing == 1 { "is" } else { "are" };
-    Some(format!("{missing} of {voters} nodes {are} down or out of reach: start {start}"))
+    Some(format!("{missing} of {voters} nodes {are} down or unreachable: start {start}"))
 }
 
 #[cfg(test)]
@@ -137,15 +137,15 @@ mod tests {
             missing_for_majority(voters, &down, &BTreeSet::from(["old".to_owned()]))
         };
         assert_eq!(said(3, &["b"]), None);
-        assert_eq!(said(3, &["a", "c"]).as_deref(), Some("2 of 3 nodes are down or out of reach: start a or c"));
-        assert_eq!(said(2, &["b"]).as_deref(), Some("1 of 2 nodes is down or out of reach: start b"));
+        assert_eq!(said(3, &["a", "c"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a or c"));
+        assert_eq!(said(2, &["b"]).as_deref(), Some("1 of 2 nodes is down or unreachable: start b"));
         let four = said(5, &["a", "b", "c", "d"]);
-        assert_eq!(four.as_deref(), Some("4 of 5 nodes are down or out of reach: start 2 of a, b, c, d"));
+        assert_eq!(four.as_deref(), Some("4 of 5 nodes are down or unreachable: start 2 of a, b, c, d"));
         assert_eq!(said(0, &[]), None);
-        assert_eq!(said(3, &["a", "old"]).as_deref(), Some("2 of 3 nodes are down or out of reach: start a"));
+        assert_eq!(said(3, &["a", "old"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a"));
         let doubted = said(2, &["old"]).unwrap_or_default();
         assert!(
-            doubted.starts_with("1 of 2 nodes cannot take part yet: the data folder of old may be older"),
+            doubted.starts_with("1 of 2 nodes cannot vote yet: the data directory of old may have been rolled back"),
             "{doubted}"
         );
     }

@@ -269,13 +269,13 @@ fn what_cannot_be_done_is_said_and_changes_nothing() {
     };
     refused(&["backup", text(&place), "--queue", "nothing"], 1, "no queue 'nothing' in vhost '/'");
     refused(&["backup", text(&place), "--vhost", "v"], 1, "v");
-    refused(&["restore", text(&place)], 1, "it has no backup.json");
+    refused(&["restore", text(&place)], 1, "backup.json is missing");
     refused(&["restore", text(&folder.path().join("none.tar"))], 1, "No such file");
     assert!(cluster.ask(Node(1), &["backup", text(&place)]).status.success());
-    refused(&["restore", text(&place), "--queue", "nothing"], 1, "does not have queue 'nothing' in vhost '/'");
-    refused(&["backup", text(&place), "--vhost", "/"], 1, "take another folder for vhost '/'");
+    refused(&["restore", text(&place), "--queue", "nothing"], 1, "does not contain queue 'nothing' in vhost '/'");
+    refused(&["backup", text(&place), "--vhost", "/"], 1, "use another directory for vhost '/'");
     assert!(cluster.down());
-    refused(&["backup", text(&place)], 3, "no answer from");
+    refused(&["backup", text(&place)], 3, "no response from");
 }
 
 #[test]
@@ -292,9 +292,9 @@ fn a_doctor_sees_whether_the_nodes_can_work_together() {
     };
     let found = examine(&[]);
     let ports = about(&found, "ports");
-    assert!(ports.len() == 1 && ports[0].1.contains("node-1 runs, and has its "), "{ports:?}");
+    assert!(ports.len() == 1 && ports[0].1.contains("node-1 is running and listens on its "), "{ports:?}");
     assert_eq!(
-        about(&found, "peers").iter().filter(|(_, says)| says.contains("lets this node in")).count(),
+        about(&found, "peers").iter().filter(|(_, says)| says.contains("accepts this node")).count(),
         2,
         "{found:?}"
     );
@@ -306,7 +306,7 @@ fn a_doctor_sees_whether_the_nodes_can_work_together() {
     let setting = format!("cluster.secret-file={}", text(&secret));
     let peers = about(&examine(&["--set", &setting]), "peers");
     assert!(
-        peers.iter().all(|(grade, says)| grade == "\"problem\"" && says.contains("does not let this one in")),
+        peers.iter().all(|(grade, says)| grade == "\"problem\"" && says.contains("rejects this node")),
         "{peers:?}"
     );
 }

@@ -139,7 +139,7 @@ fn a_data_folder_that_is_put_back_is_in_sync_only_after_catching_up() {
         _ => Ok(()),
     });
     let log = fs::read_to_string(cluster.node_path(old).join("log")).unwrap();
-    assert!(log.contains("it starts again as one with a new disk"), "{log}");
+    assert!(log.contains("restarting as if its disk were new"), "{log}");
     cluster.await_in_sync(other, &name, 3);
 
     // The other nodes die one by one, and all confirmed messages are still there.

@@ -96,9 +96,11 @@ fn users_and_vhosts_are_the_whole_clusters() {
     assert_eq!(refused.status.code(), Some(1));
     let promoted = cluster.ask(Node(1), &["user", "tags", "amy", "administrator", "--json"]);
     let told: Value = serde_json::from_slice(&promoted.stdout).unwrap();
-    assert_eq!(told, serde_json::json!({"done": true, "says": ["user amy has the tags administrator"]}));
+    assert_eq!(told, serde_json::json!({"done": true, "says": ["tags of user amy: administrator"]}));
     let allowed = warren(&["vhost", "add", "x", "--node", &url, "--username", "amy", "--password", "secret"]);
     assert!(allowed.status.success(), "{allowed:?}");
+    let unknown = cluster.ask(Node(1), &["permissions", "set", "eve"]);
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("or the user does not exist"), "{unknown:?}");
     let nobody = warren(&["status", "--node", "http://127.0.0.1:1", "--json"]);
     assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
     assert_eq!(serde_json::from_slice::<Value>(&nobody.stderr).unwrap()["error"], "unreachable");

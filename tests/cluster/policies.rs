@@ -39,7 +39,7 @@ fn the_file_is_applied_once_and_again_when_it_changes() {
     eventually("a complaint in every log", || {
         for number in 1..=3 {
             let log = fs::read_to_string(place.cluster.node_path(Node(number)).join("log")).unwrap();
-            if !log.contains("the policy file has mistakes") {
+            if !log.contains("the policy file has errors") {
                 return Err(format!("node-{number} says nothing"));
             }
         }
@@ -70,7 +70,7 @@ fn policies_are_applied_listed_and_explained_by_command() {
     assert!(String::from_utf8_lossy(&listed.stdout).contains("two"), "{listed:?}");
     let explained = cluster.ask(Node(3), &["policy", "explain", "kept-1"]);
     let said = String::from_utf8_lossy(&explained.stdout).into_owned();
-    assert!(said.contains("two: matches by") && said.contains("Policy 'two' is in force"), "{said}");
+    assert!(said.contains("two: matches by") && said.contains("Policy 'two' applies"), "{said}");
     fs::write(&file, "[[policy]]\nname = \"x\"\npattern = \"\"\nmode = \"multi-active\"\n").unwrap();
     let refused = cluster.ask(Node(1), &["policy", "apply", file.to_str().unwrap()]);
     assert!(!refused.status.success());

@@ -55,8 +55,8 @@ fn the_last_disk_is_made_a_cluster_again() {
     empty(&cluster, Node(3));
 
     let says = recover(&cluster, Node(1), &[]);
-    assert!(says.contains("1 of them were in sync") && says.contains(&name), "{says}");
-    assert!(says.contains("Nothing is changed yet"), "{says}");
+    assert!(says.contains("later messages are missing (1 queue)") && says.contains(&name), "{says}");
+    assert!(says.contains("Nothing has been changed"), "{says}");
     assert!(recover(&cluster, Node(1), &["--yes"]).contains("Done."));
     cluster.restart(Node(1));
     let alone = cluster.await_in_sync(Node(1), &name, 1);
@@ -111,9 +111,9 @@ fn backups_of_different_moments_are_not_taken_for_one() {
         put_back(&cluster, node, &folder(node));
     }
     let mut running: Vec<Child> = (1..=3).map(|number| cluster.server(Node(number)).spawn().unwrap()).collect();
-    await_status(&cluster, Node(1), "older than what it had confirmed");
-    await_status(&cluster, Node(2), "older than what it had confirmed");
-    await_status(&cluster, Node(3), "2 of 3 nodes cannot take part yet");
+    await_status(&cluster, Node(1), "this node's data directory was rolled back");
+    await_status(&cluster, Node(2), "this node's data directory was rolled back");
+    await_status(&cluster, Node(3), "2 of 3 nodes cannot vote yet");
     assert!((1..=3).all(|number| cluster.text(Node(number), "/health").is_err()), "nobody serves");
     assert!(cluster.down());
     for mut child in running.drain(..) {
@@ -158,7 +158,7 @@ fn the_newest_disk_does_not_join_a_cluster_that_was_put_back() {
     let older = cluster.await_in_sync(Node(2), &name, 2);
     assert_eq!(older["ready"], 120, "{older}");
     running.push(run(3));
-    await_status(&cluster, Node(3), "the data folders of node-1 and node-2 are older than what they had confirmed");
+    await_status(&cluster, Node(3), "the data directories of node-1 and node-2 were rolled back");
     assert!(cluster.down());
     for mut child in running {
         child.wait().unwrap();

@@ -53,8 +53,8 @@ fn strangers_are_kept_out_and_both_sides_say_so() {
     let secret = other.path().join("secret");
     fs::write(&secret, warren(&["secret"]).stdout).unwrap();
     for (secret, ours, theirs) in [
-        (Some(&*secret), "it has another secret than this node", "it refuses this node's secret"),
-        (None, "it does not know the cluster's secret", "nodes there know each other by a secret"),
+        (Some(&*secret), "the peer has a different cluster secret", "the peer rejects this node's secret"),
+        (None, "the peer has no cluster secret", "the peer requires a cluster secret"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let _stranger = Stranger::start(&cluster, folder.path(), secret);
@@ -123,7 +123,7 @@ fn a_node_that_only_votes_is_the_third_of_three() {
     assert!(!queue.to_string().contains("node-3"), "it has no copy: {queue}");
     assert!(std::net::TcpStream::connect(cluster.setting(Node(3), "amqp", "listen")).is_err(), "it takes clients");
     let refused = cluster.ask(Node(1), &["node", "undrain", "node-3"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("only votes"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is a witness"), "{refused:?}");
 
     let leader = cluster.named(queue["leader"].as_str().unwrap());
     cluster.kill(leader);

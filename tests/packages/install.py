@@ -99,7 +99,7 @@ def upgrade(machine: Machine, later: pathlib.Path) -> None:
     assert machine.type(f"readlink /proc/{after}/exe") == "/usr/bin/warren\n"
     assert machine.type("cat /etc/warren/warren.toml") == config
     journal = machine.type("journalctl --unit warren")
-    assert "Failed" not in journal and "queues stop with this node" not in journal, journal
+    assert "Failed" not in journal and "become unavailable with this node" not in journal, journal
     in_sync(machine)
 
 

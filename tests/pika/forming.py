@@ -125,7 +125,7 @@ def one_name_twice(ports: int) -> None:
         hosts = {"a": [machines[0].address]}
         for machine in machines:
             machine.start(hosts, [f"a:{ports + 3}"], 3)
-        eventually("told", lambda: any("another node named `twin` runs at" in machine.log() for machine in machines[:2]))
+        eventually("told", lambda: any("node named `twin` is running at" in machine.log() for machine in machines[:2]))
         assert not any(machine.serves() for machine in machines)
 
 

@@ -112,7 +112,7 @@ def goes_back(cluster) -> None:
     eventually("back", lambda: node.queue("work")["ready"] == count and node.queue("parked")["ready"] == 0)
     again = subprocess.run([WARREN, "queues", "redrive", "work", "--count", "2", "--node", node.http],
                            check=False, capture_output=True, text=True)
-    assert again.returncode == 1 and "2 stay: the queue in which it died is not known" in again.stdout, again
+    assert again.returncode == 1 and "2 not moved: the queue in which it died is not known" in again.stdout, again
     with_confirms.close()
     print(f"dead letters are back in their queue, {rate:.0f} a second")
 

@@ -130,7 +130,7 @@ class Secured(unittest.TestCase):
         self.assertTrue(connection.channel().is_open)
         # What is of no use is told, and does no harm.
         (self.folder / "server.pem").write_text("nothing")
-        eventually("told", lambda: "cannot be used" in (self.node.folder / "log").read_text())
+        eventually("told", lambda: "cannot load the changed TLS files" in (self.node.folder / "log").read_text())
         self.assertTrue(self.connect(self.trusting()).is_open)
         self.authority.sign("server", "/CN=localhost")
 

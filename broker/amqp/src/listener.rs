@@ -59,12 +59,12 @@ impl Listener {
     /// returns when the last is closed.
     pub async fn run(self, server: Arc<AmqpServer>, stop: CancellationToken) {
         let connections = TaskTracker::new();
-        info!(address = %self.address, "AMQP clients are served");
+        info!(address = %self.address, "listening for AMQP connections");
         let plain = accept(self.plain, None, Arc::clone(&server), connections.clone(), stop.clone());
         let secured = async {
             let Some((socket, tls)) = self.secured else { return };
             match socket.local_addr() {
-                Ok(address) => info!(%address, "AMQP clients are served with TLS"),
+                Ok(address) => info!(%address, "listening for AMQP connections with TLS"),
                 Err(error) => warn!(%error, "the TLS listener has no address"),
             }
             let accepting = accept(socket, Some(Arc::clone(&tls)), server, connections.clone(), stop);
@@ -104,7 +104,7 @@ async fn accept(
         };
         match accepted {
             Ok((_, peer)) if server.open_sockets() >= server.settings.max_sockets() => {
-                refused::log(None, peer.ip().to_canonical(), "too many clients in the handshake");
+                refused::log(None, peer.ip().to_canonical(), "too many pending handshakes");
             }
             Ok((stream, peer)) => {
                 // Counted here, because the next client may be accepted before the task runs.
@@ -121,7 +121,7 @@ async fn accept(
             }
             Err(error) => {
                 // The error may concern one client, or the whole process if too many files are open.
-                warn!(%error, "cannot accept");
+                warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_AGAIN).await;
             }
         }
@@ -157,7 +157,7 @@ async fn serve_secured(
             let caller = Caller { address: peer, local, tls: Some(encryption), certified };
             Arc::clone(&server).serve(reader, writer, caller, stop).await;
         }
-        Ok(Err(error)) => warn!(%peer, %error, "no TLS with this client"),
+        Ok(Err(error)) => warn!(%peer, %error, "TLS handshake failed"),
         Err(_) => debug!(%peer, "the TLS handshake timed out"),
     }
 }
@@ -179,9 +179,9 @@ async fn whom(
     };
     match said {
         Ok(Ok(client)) => return Some(client.unwrap_or(peer)),
-        Ok(Err(ProxyError::Silent)) => debug!(%peer, "ended without a word"),
+        Ok(Err(ProxyError::Silent)) => debug!(%peer, "connection closed without sending data"),
         Ok(Err(error)) => warn!(%peer, %error, "closed"),
-        Err(_) => warn!(%peer, "closed: no header of the PROXY protocol came in time"),
+        Err(_) => warn!(%peer, "closed: timed out waiting for the PROXY protocol header"),
     }
     None
 }
@@ -195,7 +195,7 @@ fn prepare(stream: &TcpStream) {
         .and_then(|()| sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE / 4))
         .and_then(|()| sockopt::set_tcp_keepcnt(stream, 4));
     if let Err(error) = probes {
-        debug!(%error, "cannot set TCP's keep-alive");
+        debug!(%error, "cannot enable TCP keepalive");
     }
 }
 

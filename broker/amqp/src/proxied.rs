@@ -18,13 +18,13 @@ const BEGINNING: usize = v2::PROTOCOL_PREFIX.len();
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProxyError {
     /// The connection ended without any data, as those of health checks do.
-    #[error("it ended at once")]
+    #[error("the connection closed without sending data")]
     Silent,
     /// The connection failed or ended within the header.
-    #[error("the header of the PROXY protocol does not end: {0}")]
+    #[error("incomplete PROXY protocol header: {0}")]
     Broken(#[from] io::Error),
     /// The data are not a valid header.
-    #[error("it begins without a valid header of the PROXY protocol, which amqp.proxy-protocol asks for: {0}")]
+    #[error("invalid PROXY protocol header, which amqp.proxy-protocol requires: {0}")]
     Malformed(String),
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn client(stream: &mut (impl AsyncRead + Unpin)) -> Result<Opti
     }
     while !header.ends_with(b"\r\n") {
         if header.len() == LONGEST_LINE {
-            return Err(ProxyError::Malformed("its first line does not end".to_owned()));
+            return Err(ProxyError::Malformed("the header line is too long".to_owned()));
         }
         header.push(stream.read_u8().await?);
     }
@@ -64,7 +64,7 @@ async fn block(stream: &mut (impl AsyncRead + Unpin), mut header: Vec<u8>) -> Re
     header.extend(rest);
     let length = usize::from(u16::from_be_bytes([rest[2], rest[3]]));
     if length > LONGEST_BLOCK {
-        return Err(ProxyError::Malformed(format!("it has {length} bytes")));
+        return Err(ProxyError::Malformed(format!("the header has {length} bytes")));
     }
     let before = header.len();
     header.resize(before + length, 0);

@@ -25,8 +25,8 @@ fn wrong<E: de::Error>(found: impl fmt::Display) -> E {
     let port = found.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
     let port = port.map_or_else(|| "PORT".to_owned(), |port| port.to_string());
     E::custom(format!(
-        "found `{found}`, expected an IP address and a port: \"0.0.0.0:{port}\" listens on every address of the machine, \
-         \"127.0.0.1:{port}\" for the machine itself"
+        "found `{found}`, expected an IP address and a port: \"0.0.0.0:{port}\" listens on all interfaces, \
+         \"127.0.0.1:{port}\" on loopback only"
     ))
 }
 

@@ -574,15 +574,15 @@ impl Config {
             "node.name",
             "expected 1 to 128 letters, digits, '-', '_', '.' or '@'",
         );
-        expect(!self.cluster.name.is_empty(), "cluster.name", "expected a name, found nothing");
+        expect(!self.cluster.name.is_empty(), "cluster.name", "expected a name, found an empty string");
         expect(
             !self.node.votes_only || self.node.zone.is_empty(),
             "node.zone",
-            "expected none, since node.votes-only is set: it matters for copies of queues",
+            "expected no zone, since node.votes-only is set: zones only affect queue replicas",
         );
         expect(self.node.threads <= 256, "node.threads", "expected at most 256");
         expect(self.node.shards <= 256, "node.shards", "expected at most 256");
-        expect(!self.amqp.product.is_empty(), "amqp.product", "expected a name, found nothing");
+        expect(!self.amqp.product.is_empty(), "amqp.product", "expected a name, found an empty string");
         expect(is_version(&self.amqp.version), "amqp.version", "expected three numbers, such as 3.13.7");
         expect(self.amqp.max_connections > 0, "amqp.max-connections", "expected at least 1");
         expect(self.amqp.channel_max > 0, "amqp.channel-max", "expected at least 1");
@@ -616,7 +616,7 @@ impl Config {
                 || tls.authorities.is_some()
                 || !known(&["tls.authorities"]),
             "tls.authorities",
-            "expected a file with those who sign clients' certificates, since tls.client-certificates asks for them",
+            "expected a CA certificate file, since tls.client-certificates is enabled",
         );
         let http = &self.http;
         for (path, key, wants) in [
@@ -626,7 +626,7 @@ impl Config {
             expect(
                 !wants || path.is_some() || !known(&[key]),
                 key,
-                "expected a file: HTTPS takes a certificate and its key",
+                "expected a file: HTTPS requires both a certificate and a key",
             );
         }
         let oauth = &self.oauth;
@@ -636,10 +636,14 @@ impl Config {
             expect(
                 address.is_none_or(|address| is_safe(address)),
                 key,
-                "expected an address that begins with https://, since whoever changes the keys can log in as anybody",
+                "expected an https:// URL, since anyone who can alter the keys can log in as any user",
             );
         }
-        expect(!oauth.resource_server_id.is_empty(), "oauth.resource-server-id", "expected a name, found nothing");
+        expect(
+            !oauth.resource_server_id.is_empty(),
+            "oauth.resource-server-id",
+            "expected a name, found an empty string",
+        );
         let seeds = &self.cluster.seeds;
         for (index, seed) in seeds.iter().enumerate() {
             expect(
@@ -670,7 +674,7 @@ impl Config {
                 Some(address) => expect(
                     is_host_and_port(address),
                     &format!("{section}.advertise"),
-                    "expected host:port, as the other nodes reach it",
+                    "expected the host:port at which the other nodes reach this node",
                 ),
                 None => expect(
                     !listen.ip().is_unspecified()
@@ -678,7 +682,8 @@ impl Config {
                         || !known(&[&format!("{section}.advertise"), "cluster"]),
                     &format!("{section}.listen"),
                     &format!(
-                        "listens on every address: expected {section}.advertise to say which one the other nodes use"
+                        "listens on all interfaces: set {section}.advertise to the address that the other \
+                         nodes use"
                     ),
                 ),
             }

@@ -133,17 +133,17 @@ pub(crate) fn reason(kind: &Kind) -> String {
             None => format!("invalid value {found:?}, expected one of {}", expected.join(", ")),
         },
         Kind::InvalidType(Actual::Str(found), expected) if is_plain(found, expected) => {
-            format!("found the text {found:?}, expected a value without quotes: {found}")
+            format!("found the string {found:?}, expected a value without quotes: {found}")
         }
         Kind::InvalidType(Actual::Str(found), expected) if expected == "a sequence" => {
             let items: Vec<String> = found.split(',').map(|item| format!("{:?}", item.trim())).collect();
-            format!("found one text, expected a list: [{}]", items.join(", "))
+            format!("found a string, expected a list: [{}]", items.join(", "))
         }
         Kind::InvalidType(Actual::Signed(found), expected) if expected == "a string" => {
-            format!("found a number, expected a text in quotes: \"{found}\"")
+            format!("found a number, expected a quoted string: \"{found}\"")
         }
         Kind::Message(text) if text.ends_with("untagged enum Setting") => {
-            "expected a text, a whole number, true, false or a list of texts".to_owned()
+            "expected a string, an integer, true, false or a list of strings".to_owned()
         }
         Kind::InvalidType(found, expected) => format!("invalid type: found {found}, expected {expected}"),
         Kind::InvalidValue(found, expected) => format!("invalid value {found}, expected {expected}"),
@@ -322,9 +322,9 @@ mod tests {
     #[test]
     fn https_takes_a_certificate_and_its_key() {
         let found = complaint("[http]\ncertificate = \"a\"\n", &[], &[]);
-        assert_eq!(found, "FILE:1:2: http.key: expected a file: HTTPS takes a certificate and its key");
+        assert_eq!(found, "FILE:1:2: http.key: expected a file: HTTPS requires both a certificate and a key");
         let found = complaint("[http]\nadmit-without-tls = true\n", &[], &[]);
-        assert_eq!(found, "FILE:1:2: http.certificate: expected a file: HTTPS takes a certificate and its key");
+        assert_eq!(found, "FILE:1:2: http.certificate: expected a file: HTTPS requires both a certificate and a key");
         let file = file("http = { certificate = \"a\", key = \"b\" }\n");
         let config = load(Some(file.path()), pairs(&[]), &[]).unwrap();
         assert_eq!(config.http.key, Some(file.path().parent().unwrap().join("b")));
@@ -333,8 +333,8 @@ mod tests {
     #[test]
     fn keys_for_tokens_come_from_one_place_over_https() {
         for (text, expected) in [
-            ("jwks-url = \"http://a/keys\"", "FILE:2:1: oauth.jwks-url: expected an address that begins with https://"),
-            ("issuer = \"a\"", "FILE:2:1: oauth.issuer: expected an address that begins with https://"),
+            ("jwks-url = \"http://a/keys\"", "FILE:2:1: oauth.jwks-url: expected an https:// URL"),
+            ("issuer = \"a\"", "FILE:2:1: oauth.issuer: expected an https:// URL"),
         ] {
             let found = complaint(&format!("[oauth]\n{text}\n"), &[], &[]);
             assert!(found.starts_with(expected), "{found}");
@@ -374,13 +374,13 @@ mod tests {
             ("amqp.channel_max = 5\n", "FILE:1:6: amqp.channel_max: unknown key, expected channel-max"),
             (
                 "amqp.channel-max = \"5\"\n",
-                r#"FILE:1:6: amqp.channel-max: found the text "5", expected a value without quotes: 5"#,
+                r#"FILE:1:6: amqp.channel-max: found the string "5", expected a value without quotes: 5"#,
             ),
             (
                 "cluster.seeds = \"a:1, b:1\"\n",
-                r#"FILE:1:9: cluster.seeds: found one text, expected a list: ["a:1", "b:1"]"#,
+                r#"FILE:1:9: cluster.seeds: found a string, expected a list: ["a:1", "b:1"]"#,
             ),
-            ("node.name = 5\n", r#"FILE:1:6: node.name: found a number, expected a text in quotes: "5""#),
+            ("node.name = 5\n", r#"FILE:1:6: node.name: found a number, expected a quoted string: "5""#),
             ("log.level = \"INFO\"\n", r#"FILE:1:5: log.level: invalid value "INFO", expected "info""#),
             ("[log]\nlevel = \"loud\"\n", r#"FILE:2:1: log.level: invalid value "loud", expected one of off, error,"#),
             ("[cluster]\nseeds = [\n  \"a:1\",\n  \"b\",\n]\n", "FILE:4:3: cluster.seeds[1]: expected host:port"),

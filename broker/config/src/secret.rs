@@ -28,7 +28,7 @@ impl Secret {
     pub fn read(file: &Path) -> Result<Self, SourceError> {
         let empty = || SourceError::Unreadable {
             path: file.to_owned(),
-            error: io::Error::new(io::ErrorKind::InvalidData, "there is nothing in it"),
+            error: io::Error::new(io::ErrorKind::InvalidData, "the file is empty"),
         };
         Self::of_input(read_text(file)?).ok_or_else(empty)
     }
@@ -68,7 +68,7 @@ impl<'de> Deserialize<'de> for Secret {
             type Value = Secret;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text in quotes")
+                f.write_str("a quoted string")
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Secret, E> {
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(Secret::read(file.path()).unwrap().expose(), "of a file ");
         std::fs::write(file.path(), "\n").unwrap();
         let error = Secret::read(file.path()).unwrap_err().to_string();
-        assert_eq!(error, format!("cannot read {}: there is nothing in it", file.path().display()));
+        assert_eq!(error, format!("cannot read {}: the file is empty", file.path().display()));
         let error = Secret::read(Path::new("/nowhere/x")).unwrap_err().to_string();
         assert!(error.starts_with("cannot read /nowhere/x: No such"), "{error}");
     }

@@ -81,7 +81,8 @@ impl SourceFile {
     /// If it is not TOML.
     pub fn parse(path: &Path, text: String) -> Result<Self, SourceError> {
         let wrong = |message: &str, span: Option<Range<usize>>| {
-            let escape = if message.contains("escape") { "; in 'single quotes' a \\ stands for itself" } else { "" };
+            let escape =
+                if message.contains("escape") { "; backslashes need no escaping in 'single quotes'" } else { "" };
             SourceError::Syntax {
                 place: place(path, &text, span.map_or(0, |span| span.start)),
                 reason: format!("{}{escape}", message.trim().replace('\n', "; ")),
@@ -228,7 +229,7 @@ name = "b"
         let error = SourceFile::parse(Path::new("f.toml"), "[a]\nb = = 1\n".to_owned()).unwrap_err();
         assert!(error.to_string().starts_with("f.toml:2:"), "{error}");
         let error = SourceFile::parse(Path::new("f.toml"), "a = \"^a\\.\"\n".to_owned()).unwrap_err();
-        assert!(error.to_string().ends_with("in 'single quotes' a \\ stands for itself"), "{error}");
+        assert!(error.to_string().ends_with("backslashes need no escaping in 'single quotes'"), "{error}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ fn utf8(bytes: &[u8]) -> Result<String, NoText> {
     match std::str::from_utf8(bytes) {
         Ok(text) if text.contains('\0') => {
             let before = text.split('\0').next().unwrap_or_default().to_owned();
-            Err(NoText { before, reason: "there is a zero byte; save the file as UTF-8".to_owned() })
+            Err(NoText { before, reason: "the file contains a NUL byte; save the file as UTF-8".to_owned() })
         }
         Ok(text) => Ok(text.to_owned()),
         Err(error) => {
@@ -42,7 +42,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NoText> {
     let mut text = String::new();
     let wrong = |before: &str| NoText {
         before: before.to_owned(),
-        reason: "the file begins as UTF-16 and does not go on so; save it as UTF-8".to_owned(),
+        reason: "the file has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8".to_owned(),
     };
     for letter in decode_utf16(bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]))) {
         text.push(letter.map_err(|_| wrong(&text))?);

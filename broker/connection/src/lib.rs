@@ -74,7 +74,7 @@ pub enum ClientError {
         method: &'static str,
     },
     /// The broker does not let anybody log in as the URI says.
-    #[error("{uri}: {wanted} is not among the ways to log in there: {offered}")]
+    #[error("{uri}: the broker does not offer the authentication mechanism {wanted}, only: {offered}")]
     NoMechanism {
         /// Where.
         uri: Box<Uri>,
@@ -181,7 +181,7 @@ impl Client {
     async fn handshake(&mut self, manner: &Manner) -> Result<(), ClientError> {
         self.out.raw(&PROTOCOL_HEADER);
         let Method::ConnectionStart(start) = self.answer(0).await? else {
-            return Err(self.unexpected("answer to the header"));
+            return Err(self.unexpected("reply to the protocol header"));
         };
         self.server = start.server_properties.detached();
         let mechanism = self.mechanism(&start.mechanisms)?;
@@ -206,7 +206,7 @@ impl Client {
         };
         self.out.arguments(0, &start_ok);
         let Method::ConnectionTune(tune) = self.answer(0).await? else {
-            return Err(self.unexpected("answer to the login"));
+            return Err(self.unexpected("reply to the login"));
         };
         if tune.frame_max != 0 {
             self.frame_max = tune.frame_max.min(FRAME_MAX);
@@ -218,10 +218,10 @@ impl Client {
         let virtual_host = ShortStr::truncated(&self.uri.vhost);
         let open = connection::Open { virtual_host, ..Default::default() };
         let Method::ConnectionOpenOk(_) = self.call(0, &open).await? else {
-            return Err(self.unexpected("answer to connection.open"));
+            return Err(self.unexpected("reply to connection.open"));
         };
         let Method::ChannelOpenOk(_) = self.call(CHANNEL, &channel::Open::default()).await? else {
-            return Err(self.unexpected("answer to channel.open"));
+            return Err(self.unexpected("reply to channel.open"));
         };
         Ok(())
     }

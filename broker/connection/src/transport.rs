@@ -33,7 +33,7 @@ impl Transport {
     /// Connects to where the URI says.
     pub(super) async fn connect(uri: &Uri) -> io::Result<Self> {
         if uri.is_local() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the URI names no host"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the URI has no host"));
         }
         let stream = TcpStream::connect(&uri.authority).await?;
         stream.set_nodelay(true)?;

@@ -39,7 +39,7 @@ pub struct Target {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The node did not answer.
-    #[error("no answer from {url}: {reason}. Is the node running, and is this its HTTP address?")]
+    #[error("no response from {url}: {reason}. Is the node running, and is this its HTTP address?")]
     Unreachable {
         /// The requested URL.
         url: String,
@@ -55,7 +55,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The response is not in this API's format.
-    #[error("{url} answers, but not as a Warren node does: {reason}")]
+    #[error("unexpected response from {url}, which may not be a Warren node: {reason}")]
     Strange {
         /// The requested URL.
         url: String,

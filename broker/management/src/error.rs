@@ -28,7 +28,8 @@ pub(super) struct ApiError {
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, error: &'static str, reason: impl Into<String>) -> Self {
-        Self { status, error, reason: reason.into(), detail: None, wants_login: false, retry_after: None }
+        let reason = reason.into();
+        Self { status, error, detail: explain(&reason), reason, wants_login: false, retry_after: None }
     }
 
     pub(super) fn bad_request(reason: impl Into<String>) -> Self {
@@ -85,6 +86,22 @@ impl ApiError {
     pub(super) fn reworded(self, status: StatusCode, error: &'static str) -> Response {
         Self { status, error, reason: self.reason().to_owned(), detail: None, ..self }.into_response()
     }
+}
+
+/// Puts into words those of RabbitMQ's reasons that are Erlang atoms.
+fn explain(reason: &str) -> Option<String> {
+    let (atom, subject) = reason.split_once(": ").unwrap_or((reason, ""));
+    Some(match atom {
+        "vhost_not_found" => "the virtual host does not exist".to_owned(),
+        "vhost_or_user_not_found" => "the virtual host or the user does not exist".to_owned(),
+        "no_such_vhost" => format!("virtual host '{subject}' does not exist"),
+        "no_such_user" => format!("user '{subject}' does not exist"),
+        "not_json" | "failed_to_parse_json" => format!("invalid JSON: {subject}"),
+        "payload_not_string" => "`payload` must be a string".to_owned(),
+        "tags_not_present" => "`tags` is missing".to_owned(),
+        "both_password_and_password_hash_are_provided" => "set either `password` or `password_hash`".to_owned(),
+        _ => return None,
+    })
 }
 
 impl IntoResponse for ApiError {

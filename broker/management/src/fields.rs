@@ -61,7 +61,7 @@ impl Body {
         match value {
             Ok(Value::Null) => Self::of(Map::new(), fields),
             Ok(Value::Object(object)) => Self::of(object, fields),
-            Ok(_) => Err(ApiError::bad_request("not_json: the body is to be an object")),
+            Ok(_) => Err(ApiError::bad_request("not_json: expected an object")),
             Err(error) => Err(ApiError::bad_request(format!("not_json: {error}"))),
         }
     }
@@ -69,9 +69,11 @@ impl Body {
     /// Checks the fields of an object that was parsed before.
     pub(super) fn of(mut object: Map<String, Value>, fields: &[Field]) -> Result<Self, ApiError> {
         let missing = fields.iter().filter(|field| field.needed && !object.contains_key(field.name));
-        let missing: Vec<String> = missing.map(|field| format!("{{key_missing,{}}}", field.name)).collect();
+        let (terms, missing): (Vec<String>, Vec<String>) = missing
+            .map(|Field { name, .. }| (format!("{{key_missing,{name}}}"), format!("`{name}` is missing")))
+            .unzip();
         if !missing.is_empty() {
-            return Err(ApiError::bad_request(format!("[{}]", missing.join(","))));
+            return Err(ApiError::bad_request(format!("[{}]", terms.join(","))).detailed(missing.join(", ")));
         }
         for field in fields {
             let Some(value) = object.get_mut(field.name) else { continue };
@@ -124,9 +126,10 @@ impl Body {
 
 /// Converts a field's value to the one form in which it is read, or fails if it has another type.
 fn fit(field: &Field, value: Value) -> Result<Value, ApiError> {
-    let wrong = |what: &str, value: &Value| {
+    let wrong = |what: &str, expected: &str, value: &Value| {
         let shown = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         ApiError::bad_request(format!("{what}: `{}` is {shown}", field.name))
+            .detailed(format!("`{}` is {value}, expected {expected}", field.name))
     };
     Ok(match (field.kind, value) {
         // `null` counts as absent.
@@ -134,18 +137,18 @@ fn fit(field: &Field, value: Value) -> Result<Value, ApiError> {
         (Kind::Any, value) | (Kind::Text, value @ Value::String(_)) | (Kind::Object, value @ Value::Object(_)) => value,
         (Kind::Flag, value @ Value::Bool(_)) => value,
         (Kind::Flag, Value::String(text)) if text == "true" || text == "false" => Value::Bool(text == "true"),
-        (Kind::Flag, other) => return Err(wrong("not_boolean", &other)),
+        (Kind::Flag, other) => return Err(wrong("not_boolean", "true or false", &other)),
         (Kind::Number, value) if value.is_i64() => value,
         (Kind::Number, Value::String(text)) if text.parse::<i64>().is_ok() => text.parse::<i64>().ok().into(),
-        (Kind::Number, other) => return Err(wrong("not_integer", &other)),
-        (Kind::Text, other) => return Err(wrong("not_string", &other)),
+        (Kind::Number, other) => return Err(wrong("not_integer", "an integer", &other)),
+        (Kind::Text, other) => return Err(wrong("not_string", "a string", &other)),
         (Kind::Object, Value::Array(items)) if items.is_empty() => Value::Object(Map::new()),
-        (Kind::Object, other) => return Err(wrong("not_object", &other)),
+        (Kind::Object, other) => return Err(wrong("not_object", "an object", &other)),
         (Kind::Texts, Value::String(text)) => {
             text.split(',').map(str::trim).filter(|text| !text.is_empty()).collect::<Vec<_>>().into()
         }
         (Kind::Texts | Kind::List, Value::Array(items)) if items.iter().all(Value::is_string) => Value::Array(items),
-        (Kind::Texts | Kind::List, other) => return Err(wrong("not_list", &other)),
+        (Kind::Texts | Kind::List, other) => return Err(wrong("not_list", "a list of strings", &other)),
     })
 }
 
@@ -213,10 +216,14 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_named() {
         let complaint = |text: &str| Body::read(text.as_bytes(), FIELDS).unwrap_err().reason().to_owned();
-        assert_eq!(complaint(""), "[{key_missing,name},{key_missing,count}]");
-        assert_eq!(complaint(r#"{"name":"a","count":1,"durable":"yes"}"#), "not_boolean: `durable` is yes");
-        assert!(complaint("{").starts_with("not_json: "));
-        assert!(complaint("[]").starts_with("not_json: "));
+        assert!(format!("{:?}", Body::read(b"", FIELDS)).contains("[{key_missing,name},{key_missing,count}]"));
+        assert_eq!(complaint(""), "`name` is missing, `count` is missing");
+        assert_eq!(
+            complaint(r#"{"name":"a","count":1,"durable":"yes"}"#),
+            "`durable` is \"yes\", expected true or false"
+        );
+        assert!(complaint("{").starts_with("invalid JSON: "));
+        assert_eq!(complaint("[]"), "invalid JSON: expected an object");
     }
 
     #[test]

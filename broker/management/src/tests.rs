@@ -359,7 +359,7 @@ async fn queues_are_told_with_what_their_leader_knows() {
         "as RabbitMQ says it"
     );
     let all = served.get("watcher", "/api/queues").await.unwrap();
-    assert_eq!(all[1]["why"], "its leader here is about to lead it");
+    assert_eq!(all[1]["why"], "its leader here is taking over");
 }
 
 #[tokio::test]
@@ -372,7 +372,7 @@ async fn a_name_that_no_node_has_is_told_at_the_queue() {
     served.ask("boss", post).await.unwrap();
     let queues = served.get("watcher", "/api/queues").await.unwrap();
     let why = queues[0]["why"].as_str().unwrap();
-    assert!(why.contains("node-9 is not in the cluster: there is no other node for its copy"), "{why}");
+    assert!(why.contains("node-9 is not in the cluster: no other node is available for the replica"), "{why}");
 }
 
 #[tokio::test]
@@ -658,7 +658,7 @@ async fn the_api_is_encrypted_for_those_who_want_it() {
     };
     assert_eq!(ask(Some(certificate)).await.unwrap().unwrap()["name"], "watcher");
     let stranger = ask(None).await.unwrap().unwrap_err().to_string();
-    assert!(stranger.starts_with("no answer from https://localhost"), "{stranger}");
+    assert!(stranger.starts_with("no response from https://localhost"), "{stranger}");
     assert_eq!(served.get("watcher", "/api/whoami").await.unwrap()["name"], "watcher", "this machine may do without");
 }
 

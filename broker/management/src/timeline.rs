@@ -106,7 +106,7 @@ impl Seen {
             }
         }
         let gone = before.nodes.keys().filter(|name| !self.nodes.contains_key(*name));
-        notes.extend(gone.map(|name| ("node", format!("{name} was taken out of the cluster"))));
+        notes.extend(gone.map(|name| ("node", format!("{name} was removed from the cluster"))));
         notes.extend(self.elections(before, catalog).into_iter().map(|says| ("leader", says)));
         notes.extend(self.policies(before).into_iter().map(|says| ("policy", says)));
         notes
@@ -129,7 +129,7 @@ impl Seen {
             if queues.len() > NAMED {
                 names.push_str(&format!(" and {} more", queues.len() - NAMED));
             }
-            format!("{} leads what {} led: {names}", node_name(catalog, to), node_name(catalog, from))
+            format!("{} took over from {} as leader of: {names}", node_name(catalog, to), node_name(catalog, from))
         });
         said.collect()
     }
@@ -140,8 +140,8 @@ impl Seen {
         let (before, now): (BTreeSet<_>, BTreeSet<_>) = (was.iter().map(key).collect(), is.iter().map(key).collect());
         let said =
             |what: &str, (vhost, name, _): &(String, String, bool)| format!("policy '{name}' in '{vhost}' {what}");
-        let added = now.difference(&before).map(|key| said("was made", key));
-        let removed = before.difference(&now).map(|key| said("was taken away", key));
+        let added = now.difference(&before).map(|key| said("was created", key));
+        let removed = before.difference(&now).map(|key| said("was deleted", key));
         let changed = is.iter().filter(|policy| !was.contains(policy) && before.contains(&key(policy)));
         added.chain(removed).chain(changed.map(|policy| said("was changed", &key(policy)))).collect()
     }
@@ -157,15 +157,15 @@ fn of_node(was: &NodeRow, is: &NodeRow, notes: &mut Vec<(&'static str, String)>)
         notes.push(("node", format!("{name} {}", if is.alive { "is up" } else { "is down" })));
     }
     if was.raft != is.raft && is.raft == "leader" {
-        notes.push(("node", format!("{name} leads the catalog")));
+        notes.push(("node", format!("{name} is the catalog leader")));
     }
     if was.drained != is.drained {
-        notes.push(("node", format!("{name} {}", if is.drained { "is drained" } else { "may lead queues again" })));
+        notes.push(("node", format!("{name} {}", if is.drained { "is drained" } else { "is no longer drained" })));
     }
     let raised = is.alarms.iter().filter(|alarm| !was.alarms.contains(alarm));
-    notes.extend(raised.map(|alarm| ("alarm", format!("{name}: alarm: {alarm}"))));
+    notes.extend(raised.map(|alarm| ("alarm", format!("{name}: alarm raised: {alarm}"))));
     let over = was.alarms.iter().filter(|alarm| !is.alarms.contains(alarm));
-    notes.extend(over.map(|alarm| ("alarm", format!("{name}: over: {alarm}"))));
+    notes.extend(over.map(|alarm| ("alarm", format!("{name}: alarm cleared: {alarm}"))));
 }
 
 /// Notes what happens until the task is dropped.

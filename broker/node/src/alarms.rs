@@ -28,10 +28,10 @@ const DISK: &str = "disk";
 pub(super) fn unguarded(config: &Config, trust: &Trust) -> watch::Receiver<Option<String>> {
     let alarm = (config.is_reachable() && trust.is_open()).then(|| {
         warn!(
-            "whoever reaches peer.listen and membership.listen can take part in this cluster: set cluster.secret-file, \
-             and cluster.admit-without-secret only until all nodes have it"
+            "anyone who can reach peer.listen and membership.listen can join this cluster: set \
+             cluster.secret-file, and remove cluster.admit-without-secret once all nodes have the secret"
         );
-        "security: nodes are let in without a secret (cluster.secret-file)".to_owned()
+        "security: nodes are accepted without a secret (cluster.secret-file)".to_owned()
     });
     watch::channel(alarm).1
 }
@@ -53,8 +53,8 @@ pub(super) async fn watch(
         let now = alarms(&resources);
         if now != own {
             match now.is_empty() {
-                true => info!("resource alarms are over; publishers go on"),
-                false => warn!(alarms = now.join(", "), "resource alarm: publishers are held back on all nodes"),
+                true => info!("resource alarms cleared; publishers are unblocked"),
+                false => warn!(alarms = now.join(", "), "resource alarm: publishers are blocked on all nodes"),
             }
             own = now;
         }

@@ -103,7 +103,7 @@ impl Proposals {
             let (this, command) = (self.clone(), self.command(subject.0, request));
             self.runtime.spawn(async move {
                 if let Err(error) = propose(&this.membership, &this.events, events::BROKER, command).await {
-                    debug!(queue = %subject.0, %error, "a queue's request was not granted");
+                    debug!(queue = %subject.0, %error, "the catalog rejected a queue's request");
                 }
                 this.wanted.lock().answered(subject);
                 this.propose();

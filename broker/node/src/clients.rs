@@ -86,8 +86,8 @@ pub(super) async fn tell_outages(node: Arc<Node>) {
         // An outage that is over at the next check is not worth a line.
         if outage == seen && outage != told {
             match &outage {
-                Some(why) => warn!("no client is served: {why}"),
-                None => info!("clients are served again"),
+                Some(why) => warn!("node is unavailable: {why}"),
+                None => info!("node is available again"),
             }
             told.clone_from(&outage);
         }
@@ -107,7 +107,7 @@ pub(super) async fn send_links_on(node: Arc<Node>, server: Arc<AmqpServer>) {
         if lease.borrow().micros_since(clock::now()) > 0 {
             touched = Instant::now();
         } else if touched.elapsed() >= OUT_OF_TOUCH {
-            let text = "this node is out of touch with its cluster: connect to another";
+            let text = "this node has lost contact with its cluster: connect to another node";
             server.registry.close(|access| access.visitor.map(|_| text.to_owned()));
         }
     }

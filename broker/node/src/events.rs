@@ -183,7 +183,7 @@ impl LinkEvents for PeerEvents {
         self.tell(|linked| {
             linked.insert(process);
         });
-        info!(node = self.name(process.node), "connected to another node");
+        info!(node = self.name(process.node), "connected to peer");
         self.direct.up(process.node, link.clone());
         self.shards.up(process, link);
     }
@@ -192,7 +192,7 @@ impl LinkEvents for PeerEvents {
         self.tell(|linked| {
             linked.remove(&process);
         });
-        info!(node = self.name(process.node), "the connection to another node is gone");
+        info!(node = self.name(process.node), "disconnected from peer");
         self.direct.down(process.node);
         self.shards.down(process);
         self.membership.suspect(process);

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use warren_amqp_server::connection::AmqpServer;
 use warren_broker::descriptors;
 use warren_config::Config;
+use warren_replication::plural;
 
 /// How often open files are checked.
 const LOOK: Duration = Duration::from_secs(1);
@@ -19,8 +20,9 @@ pub(super) async fn watch(config: Config, server: Arc<AmqpServer>, told: watch::
     let (limit, room, wanted) = (descriptors::limit(), server.settings.max_connections, config.amqp.max_connections);
     if room < wanted {
         warn!(
-            "the system lets this node open {limit} files: that is room for {room} clients, not for the {wanted} of \
-             amqp.max-connections; raise it by `ulimit -n` or systemd's LimitNOFILE"
+            "the open file limit of {limit} allows {}, but amqp.max-connections is {wanted}; raise it with \
+             `ulimit -n` or systemd's LimitNOFILE",
+            plural(room, "connection")
         );
     }
     let mut is_short = false;
@@ -38,11 +40,11 @@ pub(super) async fn watch(config: Config, server: Arc<AmqpServer>, told: watch::
         is_short = now;
         let text = now.then(|| {
             let limit = descriptors::limit();
-            format!("files: nearly all that the system lets this node open are open ({limit}), clients are refused")
+            format!("files: the open file limit ({limit}) is almost reached, new connections are refused")
         });
         match &text {
-            Some(text) => warn!(alarm = text, "clients are refused; raise `ulimit -n` or systemd's LimitNOFILE"),
-            None => info!("there are files for further clients again"),
+            Some(text) => warn!(alarm = text, "refusing new connections; raise `ulimit -n` or systemd's LimitNOFILE"),
+            None => info!("file descriptor alarm cleared; accepting connections again"),
         }
         told.send_replace(text);
     }

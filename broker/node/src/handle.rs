@@ -216,11 +216,11 @@ impl Cluster for Node {
         match stage {
             Stage::Starting => {
                 let why = self.membership.waits_for();
-                Some(why.unwrap_or_else(|| format!("{} is starting: it takes no clients yet", self.name())))
+                Some(why.unwrap_or_else(|| format!("{} is starting and does not accept clients yet", self.name())))
             }
             Stage::Serving if clock::now().micros_since(*self.membership.lease().borrow()) >= OUT_OF_TOUCH => {
                 let why = self.membership.waits_for();
-                Some(why.unwrap_or_else(|| format!("{} cannot reach most of the other nodes", self.name())))
+                Some(why.unwrap_or_else(|| format!("{} cannot reach a majority of the nodes", self.name())))
             }
             Stage::Serving | Stage::Stopping => None,
         }

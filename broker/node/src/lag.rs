@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_membership::Membership;
 use warren_membership::catalog::State;
+use warren_replication::plural;
 use warren_replication::types::Assignment;
 use warren_shard::step::QueueStatus;
 
@@ -36,7 +37,7 @@ pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::S
         let before = alarm.raised.is_some();
         alarm.look(held);
         match (&alarm.raised, before) {
-            (Some(text), false) => warn!(alarm = text, "publishers wait for backups"),
+            (Some(text), false) => warn!(alarm = text, "confirms are delayed: backups have reached max-lag"),
             (None, true) => info!("backups are within max-lag again"),
             _ => {}
         }
@@ -82,8 +83,8 @@ impl Alarm {
             Some((count, lacking, name)) => {
                 self.against = if self.raised.is_none() { self.against + 1 } else { 0 };
                 if self.raised.is_some() || self.against >= RAISED_AFTER {
-                    let queues = if count == 1 { "1 queue".to_owned() } else { format!("{count} queues") };
-                    self.raised = Some(format!("{NAME}: {queues}, '{name}' by {lacking} messages"));
+                    self.raised =
+                        Some(format!("{NAME}: {}, '{name}' by {}", plural(count, "queue"), plural(lacking, "message")));
                     self.against = 0;
                 }
             }

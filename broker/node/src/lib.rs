@@ -100,7 +100,7 @@ pub enum NodeError {
     #[error("{0}")]
     Listener(#[from] io::Error),
     /// The first administrator could not be made.
-    #[error("the default user cannot be made: {0}")]
+    #[error("cannot create the default user: {0}")]
     FirstUser(String),
     /// The definitions for a new cluster cannot be imported.
     #[error("cluster.definitions: {}: {reason}", file.display())]
@@ -114,7 +114,7 @@ pub enum NodeError {
     #[error("the catalog on this node failed: {0}")]
     Catalog(String),
     /// The server for the other nodes ended.
-    #[error("the server for the other nodes ended: {0}")]
+    #[error("the inter-node server stopped: {0}")]
     PeerServer(String),
 }
 
@@ -302,29 +302,29 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         () = &mut stop => Ok(()),
         reason = membership.failed() => Err(NodeError::Catalog(reason)),
         ended = peer_server => Err(NodeError::PeerServer(match ended {
-            Ok(Ok(())) => "without a reason".to_owned(),
+            Ok(Ok(())) => "no reason given".to_owned(),
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         })),
     };
 
-    info!("stopping: queues are handed over, then clients are disconnected");
+    info!("shutting down: transferring queue leadership, then closing client connections");
     *node.stage.lock() = Stage::Stopping;
     if ended.is_ok() {
         let left = membership.stop_leading(config.node.stop_wait.get()).await;
         if left != Led::default() {
             let queues = left.movable + left.waiting + left.stuck;
-            info!(queues, "queues stop with this node: nobody else has all of them yet");
+            info!(queues, "queues without another in-sync replica become unavailable with this node");
         }
     }
     // Links stop first, while they can still tell both ends which messages arrived.
     links_stop.cancel();
     if tokio::time::timeout(CLOSE_LINKS, async { tokio::join!(kept, prepared) }).await.is_err() {
-        info!("some links did not end in time");
+        info!("some links did not stop in time");
     }
     closing.cancel();
     if tokio::time::timeout(CLOSE_CLIENTS, clients).await.is_err() {
-        info!("some clients did not say good-bye in time");
+        info!("some clients did not close their connections in time");
     }
     if ended.is_ok() {
         membership.depart().await;
@@ -336,13 +336,13 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     shards.catalog(Input::Lease(Moment(0)));
     shards.statuses().await;
     if ended.is_ok() && tokio::time::timeout(HAND_OVER, membership.shutdown()).await.is_err() {
-        error!("queues were not handed over in time; the other nodes take them over by themselves");
+        error!("queue leadership was not transferred in time; the other nodes will elect new leaders");
     }
     membership.end().await;
     shards.stop().await;
     // Nothing else runs in this process that closing the database could delay.
     if let Err(error) = database.close() {
-        error!(%error, "not everything is on disk");
+        error!(%error, "cannot flush the store to disk");
     }
     ended
 }
@@ -377,7 +377,7 @@ impl Tasks {
     fn until_failure(&self, task: impl Future<Output = io::Result<()>> + Send + 'static) {
         self.spawn(async move {
             if let Err(error) = task.await {
-                error!(%error, "a part of the node ended");
+                error!(%error, "a node task failed");
             }
         });
     }

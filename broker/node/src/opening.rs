@@ -31,7 +31,7 @@ pub(super) async fn open(
     loop {
         let why = match alarms::free(data) {
             Some(free) if free < ROOM => {
-                format!("the disk of {} has {} KiB left, and {} MiB are wanted", data.display(), free >> 10, ROOM >> 20)
+                format!("the disk of {} has {} KiB free; {} MiB are required", data.display(), free >> 10, ROOM >> 20)
             }
             _ => match warren_store::open(data, &options) {
                 Err(error) if is_shortage(&error) => error.to_string(),
@@ -39,7 +39,7 @@ pub(super) async fn open(
             },
         };
         if waits.borrow().is_none() {
-            warn!("the node waits until it can read its data folder: {why}");
+            warn!("waiting until the data directory can be opened: {why}");
         }
         waits.send_replace(Some(why));
         tokio::time::sleep(AGAIN).await;

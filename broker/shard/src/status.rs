@@ -80,37 +80,35 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
     let in_sync = assignment.isr.len();
     let wanted = assignment.min_in_sync as usize;
     let state = if assignment.leader.is_none() {
-        ("down", "no node that has all of it is up".to_owned())
+        ("down", "no in-sync replica is running".to_owned())
     } else if !leading {
         ("running", "led by another node".to_owned())
     } else if in_sync < wanted {
         (
             "short",
             format!(
-                "only {in_sync} of the {wanted} nodes that must have everything do: publishers get no confirms until another has caught up"
+                "only {in_sync} of the required {wanted} replicas in sync: publishers get no confirms until \
+                 another replica has caught up"
             ),
         )
     } else {
         match waits {
             None => ("running", alone(assignment).unwrap_or_default()),
-            Some(Waits::Log) => (
-                "taking-over",
-                "its new leader is making sure that the mirrors have what it has; deliveries begin in a moment"
-                    .to_owned(),
-            ),
-            Some(Waits::Predecessor) => (
-                "taking-over",
-                "its former leader may still deliver for a moment: deliveries begin when that is over".to_owned(),
-            ),
+            Some(Waits::Log) => {
+                ("taking-over", "the new leader is reconciling the mirrors; deliveries resume shortly".to_owned())
+            }
+            Some(Waits::Predecessor) => {
+                ("taking-over", "deliveries resume when the previous leader's lease has expired".to_owned())
+            }
             Some(Waits::Claims) => (
                 "taking-over",
-                "its new leader asks all nodes what their clients hold; deliveries begin in a moment".to_owned(),
+                "the new leader is collecting unacknowledged deliveries from all nodes; deliveries resume shortly"
+                    .to_owned(),
             ),
-            Some(Waits::Successor) => ("handing-over", "another node is about to lead it".to_owned()),
-            Some(Waits::Lease) => (
-                "paused",
-                "its leader is out of touch with most nodes: nothing is delivered until that is over".to_owned(),
-            ),
+            Some(Waits::Successor) => ("handing-over", "leadership is being transferred to another node".to_owned()),
+            Some(Waits::Lease) => {
+                ("paused", "the leader cannot reach a majority of the nodes: deliveries are paused".to_owned())
+            }
         }
     };
     let mut lags = Vec::new();
@@ -123,16 +121,16 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         let durable = mirror.durable.map_or(0, |index| index.0);
         let state = match mirror.state {
             MirrorState::Unreachable => {
-                ("unreachable", "its leader cannot reach it: see to the node and its network".to_owned())
+                ("unreachable", "the leader cannot reach it: check the node and its network".to_owned())
             }
-            MirrorState::Waiting => (Lagging::WAITS, "it waits for `warren queues sync`".to_owned()),
-            MirrorState::Comparing => ("comparing", "it is back, and is asked what it has".to_owned()),
-            MirrorState::Installing => ("syncing", "it gets a new copy".to_owned()),
+            MirrorState::Waiting => (Lagging::WAITS, "it is waiting for `warren queues sync`".to_owned()),
+            MirrorState::Comparing => ("comparing", "it has reconnected, and its log is being compared".to_owned()),
+            MirrorState::Installing => ("syncing", "it is receiving a full copy".to_owned()),
             MirrorState::CatchingUp => {
                 let text = format!("catching up, {} ms behind, entry {durable} of {}", mirror.behind / 1000, log.0);
                 ("syncing", text)
             }
-            MirrorState::Current => ("syncing", "about to be in sync".to_owned()),
+            MirrorState::Current => ("syncing", "almost in sync".to_owned()),
         };
         lagging.push(Lagging { node: mirror.node, state, durable });
     }
@@ -162,7 +160,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
 fn alone(assignment: &Assignment) -> Option<String> {
     assignment
         .lacks_backup()
-        .then(|| "no backup is within max-lag: if its leader failed, nobody would take over".to_owned())
+        .then(|| "no backup is within max-lag: failover is not possible if the leader fails".to_owned())
 }
 
 /// All messages of a stream count as ready, also those that are delivered and not acknowledged.

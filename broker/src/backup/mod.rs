@@ -32,7 +32,7 @@ pub enum BackupError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The cluster's answer broke off.
-    #[error("the backup is not complete, and what was there before stays: {0}")]
+    #[error("the backup is incomplete; any previous backup is unchanged: {0}")]
     Broken(String),
     /// A file or folder cannot be read or written.
     #[error("{}: {reason}", path.display())]

@@ -58,13 +58,13 @@ impl Target {
             let found = entry.map_err(|error| wrong(path, error))?.path();
             if !known.contains(&found) && !known.contains(&found.with_extension("")) {
                 let name = found.file_name().unwrap_or_default().display().to_string();
-                return Err(wrong(path, format!("is no folder of a backup: it has {name}")));
+                return Err(wrong(path, format!("not a backup directory: it contains {name}")));
             }
         }
         if path.join(MANIFEST).exists() {
             let before = Source::open(path)?.manifest()?;
             if before.scope != *scope {
-                let reason = format!("has a backup of {}: take another folder for {scope}", before.scope);
+                let reason = format!("contains a backup of {}: use another directory for {scope}", before.scope);
                 return Err(wrong(path, reason));
             }
             target.before = Some(before);
@@ -77,7 +77,7 @@ impl Target {
         match &self.before {
             Some(before) if before.number != number => {
                 let reason = format!(
-                    "has a backup of another cluster, '{}'. Keep it, and take another folder for '{name}'",
+                    "contains a backup of another cluster, '{}'. Keep it, and use another directory for '{name}'",
                     before.cluster
                 );
                 Err(wrong(&self.path, reason))
@@ -195,7 +195,7 @@ impl Source {
         if !path.is_dir() {
             let file = File::open(path).map_err(|error| wrong(path, error))?;
             let listed = list(file);
-            source.archive = Some(listed.map_err(|error| wrong(path, format!("is no backup: {error}")))?);
+            source.archive = Some(listed.map_err(|error| wrong(path, format!("not a backup: {error}")))?);
         }
         Ok(source)
     }
@@ -212,7 +212,7 @@ impl Source {
 
     fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<T, BackupError> {
         let octets = self.read(name).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => wrong(&self.path, format!("is no backup, or not a complete one: it has no {name}")),
+            ErrorKind::NotFound => wrong(&self.path, format!("not a backup, or an incomplete one: {name} is missing")),
             _ => wrong(&self.path.join(name), error),
         })?;
         serde_json::from_slice(&octets).map_err(|error| wrong(&self.path.join(name), error))
@@ -228,8 +228,11 @@ impl Source {
             Some(format) if format <= u64::from(FORMAT) => {
                 serde_json::from_value(manifest).map_err(|error| wrong(&self.path.join(MANIFEST), error))
             }
-            Some(_) => Err(wrong(&self.path, "a later version of Warren has made this backup: restore it with that")),
-            None => Err(wrong(&self.path.join(MANIFEST), "is no manifest of a backup")),
+            Some(_) => Err(wrong(
+                &self.path,
+                "this backup was created by a newer version of Warren: restore it with that version",
+            )),
+            None => Err(wrong(&self.path.join(MANIFEST), "not a backup manifest")),
         }
     }
 
@@ -327,19 +330,21 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let open = |scope: &Scope| Target::open(folder.path(), scope).err().map(|error| error.to_string());
         fs::write(folder.path().join("thesis.txt"), "").unwrap();
-        assert!(open(&Scope::default()).unwrap().ends_with("is no folder of a backup: it has thesis.txt"));
+        assert!(open(&Scope::default()).unwrap().ends_with("not a backup directory: it contains thesis.txt"));
         fs::remove_file(folder.path().join("thesis.txt")).unwrap();
         write(folder.path(), &["a"]);
         let scope = Scope { vhost: Some("/".to_owned()), queue: None };
-        assert!(open(&scope).unwrap().ends_with("has a backup of everything: take another folder for vhost '/'"));
+        assert!(
+            open(&scope).unwrap().ends_with("contains a backup of everything: use another directory for vhost '/'")
+        );
         let target = Target::open(folder.path(), &Scope::default()).unwrap();
         assert!(target.check_cluster("new", 7).is_ok() && target.check_cluster("new", 8).is_err());
         let manifest = folder.path().join(MANIFEST);
         fs::write(&manifest, r#"{"format": 2}"#).unwrap();
-        assert!(open(&Scope::default()).unwrap().contains("a later version of Warren"));
+        assert!(open(&Scope::default()).unwrap().contains("a newer version of Warren"));
         fs::write(&manifest, "{").unwrap();
         assert!(open(&Scope::default()).unwrap().contains("backup.json: EOF"));
         let nothing = Source::open(&folder.path().join(QUEUES)).unwrap().manifest().unwrap_err().to_string();
-        assert!(nothing.ends_with("it has no backup.json"), "{nothing}");
+        assert!(nothing.ends_with("backup.json is missing"), "{nothing}");
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use warren_broker::backup::{Record, decode, take};
 use warren_management::client::{Client, ClientError, encode};
 use warren_management::model::{Imported, Restored};
+use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
 
 use super::BackupError;
@@ -60,7 +61,7 @@ impl Back {
     /// What is wrong, in a sentence; `None` if everything in the backup came back.
     #[must_use]
     pub fn says(&self) -> Option<String> {
-        let missing = (!self.missing.is_empty()).then(|| format!("{} are damaged or missing", numbers(&self.missing)));
+        let missing = (!self.missing.is_empty()).then(|| format!("{} damaged or missing", numbers(&self.missing)));
         let says: Vec<String> = missing.into_iter().chain(self.error.clone()).collect();
         (!says.is_empty()).then(|| says.join("; "))
     }
@@ -77,13 +78,13 @@ impl Restore<'_> {
         let (lacking, differ) = lacking(within(self.source.definitions()?, scope), &there);
         let told: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
         let mut says = vec![match told.changes {
-            0 => "the cluster had all definitions of the backup".to_owned(),
-            changes => format!("definitions are there ({changes} changes)"),
+            0 => "all definitions in the backup already exist".to_owned(),
+            changes => format!("definitions are restored ({})", plural(changes, "change")),
         }];
         if !differ.is_empty() {
-            says.push(format!("these stay as they are here, and not as in the backup: {}", differ.join(", ")));
+            says.push(format!("these objects differ from the backup and are left unchanged: {}", differ.join(", ")));
         }
-        says.extend(told.mistakes.iter().map(|mistake| format!("not made: {}: {}", mistake.path, mistake.says)));
+        says.extend(told.mistakes.iter().map(|mistake| format!("not created: {}: {}", mistake.path, mistake.says)));
         Ok(says)
     }
 
@@ -131,11 +132,11 @@ impl Restore<'_> {
                         back.known += known;
                         progress(restored + known);
                         back.error = refused.map(|number| {
-                            format!("the queue took nothing from number {number} on: it is full, or does not answer")
+                            format!("the queue rejected messages from offset {number} on: it is full or not responding")
                         });
                     }
                     Err(ClientError::Refused { status: 404, .. }) => {
-                        back.error = Some("there is no such queue here: restore its definitions, too".to_owned());
+                        back.error = Some("the queue does not exist: restore its definitions too".to_owned());
                     }
                     Err(error) => back.error = Some(error.to_string()),
                 },
@@ -268,6 +269,6 @@ mod tests {
         std::fs::remove_file(folder.path().join(&queue.files[1].name)).unwrap();
         let told = check();
         assert_eq!(told.missing, [(12, 12), (20, 21), (35, 36)]);
-        assert_eq!(told.says().unwrap(), "5 messages (12, 20–21, 35–36) are damaged or missing");
+        assert_eq!(told.says().unwrap(), "5 messages (12, 20–21, 35–36) damaged or missing");
     }
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use warren_broker::backup::{Note, Record, decode, take};
 use warren_management::client::Client;
 use warren_management::model::{BackupPlan, PlannedQueue};
+use warren_replication::plural;
 
 use super::BackupError;
 use super::definitions::within;
@@ -68,7 +69,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
         Ok(Record::Note(Note::Plan(plan))) => serde_json::from_value::<BackupPlan>(plan).ok(),
         _ => None,
     };
-    let plan = plan.ok_or_else(|| broken("the node answers as no node of this version does"))?;
+    let plan = plan.ok_or_else(|| broken("unexpected response; the node may run another version"))?;
     target.check_cluster(&plan.cluster, plan.number)?;
 
     let mut open: BTreeMap<u64, Open> = BTreeMap::new();
@@ -114,13 +115,13 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     for PlannedQueue { id, vhost, name, unreadable } in &plan.queues {
         let read = match unreadable {
             Some(why) => Err(why.clone()),
-            None => ended.remove(id).unwrap_or_else(|| Err("nobody has read it".to_owned())),
+            None => ended.remove(id).unwrap_or_else(|| Err("no node returned its messages".to_owned())),
         };
         let unread = |why, earlier| Unread { vhost: vhost.clone(), name: name.clone(), why, earlier };
         match read {
             Ok(queue) => {
                 if !queue.missing.is_empty() {
-                    let why = format!("damaged on the disk of its node: {}", numbers(&queue.missing));
+                    let why = format!("damaged on the node's disk: {}", numbers(&queue.missing));
                     summary.unread.push(unread(why, None));
                 }
                 queues.push(queue);
@@ -165,8 +166,7 @@ pub(super) fn numbers(ranges: &[(u64, u64)]) -> String {
         false => format!("{first}–{last}"),
     });
     let more = if ranges.len() > NAMED { ", …" } else { "" };
-    let messages = if count == 1 { "message" } else { "messages" };
-    format!("{count} {messages} ({}{more})", named.collect::<Vec<_>>().join(", "))
+    format!("{} ({}{more})", plural(count, "message"), named.collect::<Vec<_>>().join(", "))
 }
 
 /// The records of the cluster's answer.
@@ -183,7 +183,7 @@ impl<R: Read> Records<R> {
                 return Ok(record);
             }
             match self.octets.read(&mut self.piece) {
-                Ok(0) => return Err(broken("the node stopped answering")),
+                Ok(0) => return Err(broken("the node stopped responding")),
                 Ok(length) => self.buffer.extend_from_slice(&self.piece[..length]),
                 Err(error) => return Err(broken(&error.to_string())),
             }

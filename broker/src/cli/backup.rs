@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use chrono::DateTime;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use warren_replication::plural;
+
 use super::client::{Client, Target};
 use super::{CliError, output};
 use crate::backup::{self, Scope, Summary, Unread};
@@ -14,13 +16,13 @@ use crate::backup::{self, Scope, Summary, Unread};
 /// while the cluster serves. `warren restore` brings them back.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A folder, which may have an earlier backup of the same: only what has changed is
-    /// written then. Or a file whose name ends in .tar.
+    /// The backup directory, or a file name that ends in .tar. If the directory holds an earlier backup of the same
+    /// scope, only the changes are written.
     to: PathBuf,
-    /// Only what is in this virtual host.
+    /// Back up this virtual host only.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
-    /// Only this queue, of vhost / unless --vhost says another one.
+    /// Back up this queue only. Its virtual host is / unless --vhost is given.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
     #[command(flatten)]
@@ -37,14 +39,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let code = if summary.unread.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(&summary, |Summary { time, queues, messages, written, unchanged, unread }| {
         for Unread { vhost, name, why, earlier } in unread {
-            let earlier = earlier.map(|time| format!(". Its messages of {} stay in the backup", moment(time)));
+            let earlier = earlier.map(|time| format!(". The backup keeps its messages from {}", moment(time)));
             let earlier = earlier.unwrap_or_default();
-            output::say(&format!("queue '{name}' in vhost '{vhost}' was not read in whole: {why}{earlier}"))?;
+            output::say(&format!("queue '{name}' in vhost '{vhost}' was not read completely: {why}{earlier}"))?;
         }
         output::say(&format!(
-            "{messages} messages of {queues} queues, as of {}, are in {} ({written} files written, {unchanged} as before)",
+            "backed up {} from {} as of {} to {} ({} written, {unchanged} unchanged)",
+            plural(messages, "message"),
+            plural(queues, "queue"),
             moment(*time),
             args.to.display(),
+            plural(written, "file")
         ))
     })?;
     Ok(code)

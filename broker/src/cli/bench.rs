@@ -8,76 +8,78 @@ use tokio::runtime::Runtime;
 use warren_amqp::uri::Uri;
 use warren_amqp::{ShortStr, Value};
 use warren_config::Period;
+use warren_replication::plural;
 
 use super::{CliError, client, output};
 use crate::load::{Extent, Mover, MoverPlan, Quantiles, Report, STAMP_SIZE, Topology, Workload};
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Throughput: as given. Latency: with --rate, measured from when each message should have been sent. \
-A long queue: with --fill, which publishes before it consumes.")]
+#[command(
+    after_help = "By default, measures throughput. With --rate, measures latency from the time when each message was \
+                  due to be sent. With --fill, builds up a backlog and then consumes it."
+)]
 pub(super) struct Args {
-    /// Where to connect; may be repeated. Publishers use the first, consumers the
-    /// second, and if there are more of them the next ones in turn. `@FILE` is a file with a URI.
+    /// The broker to connect to; repeatable. Publishers use the first URI, consumers the second, and additional
+    /// clients the following ones in turn. `@FILE` reads the URI from a file.
     #[arg(long, value_name = "URI", default_value = "amqp://guest:guest@127.0.0.1:5672", value_parser = client::uri)]
     uri: Vec<Uri>,
-    /// Publishers, each with its own connection.
+    /// Number of publishers, each with its own connection.
     #[arg(long, value_name = "N", default_value_t = 1)]
     publishers: usize,
-    /// Consumers, each with its own connection.
+    /// Number of consumers, each with its own connection.
     #[arg(long, value_name = "N", default_value_t = 1)]
     consumers: usize,
-    /// Queues; publishers and consumers are dealt out to them.
+    /// Number of queues. Publishers and consumers are distributed across them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     queues: u32,
-    /// Octets of a message's body.
-    #[arg(long, value_name = "OCTETS", default_value_t = 1024)]
+    /// Message body size in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     size: usize,
-    /// Unconfirmed messages of a publisher at most; 0 publishes without confirms.
+    /// Maximum unconfirmed messages per publisher; 0 disables publisher confirms.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     window: usize,
-    /// Unacknowledged messages of a consumer at most; 0 is no limit.
+    /// Maximum unacknowledged messages per consumer; 0 means unlimited.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     prefetch: u16,
     /// Consume without acknowledgements.
     #[arg(long)]
     no_ack: bool,
-    /// Messages a second, of all publishers together.
+    /// Total publish rate, in messages per second.
     #[arg(long, value_name = "N", value_parser = rate)]
     rate: Option<f64>,
-    /// How long to measure.
+    /// Duration of the measurement.
     #[arg(long, value_name = "TIME", default_value = "10s")]
     duration: Period,
-    /// How long to run before measuring.
+    /// Warm-up time before the measurement.
     #[arg(long, value_name = "TIME", default_value = "2s")]
     warm_up: Period,
-    /// Send so many messages, however long it takes.
+    /// Publish this many messages instead of running for a fixed time.
     #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up"])]
     messages: Option<u64>,
-    /// Send so many messages, and only then consume them.
+    /// Publish this many messages first, then consume them.
     #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up", "messages"])]
     fill: Option<u64>,
-    /// Instead of all this, move so many messages from one queue to another, each acknowledged when its copy is
-    /// confirmed: what a shovel does, by a plain consumer and publisher.
+    /// Move --messages messages from one queue to another with a plain consumer and publisher, as a baseline for
+    /// shovels. Each message is acknowledged after its copy is confirmed.
     #[arg(long = "move", value_name = "FROM=TO", requires = "messages", value_parser = queues)]
     moves: Option<(String, String)>,
-    /// The queues' type: sets x-queue-type.
+    /// The queue type (x-queue-type).
     #[arg(long, value_name = "TYPE")]
     queue_type: Option<String>,
-    /// A queue's argument, as in x-max-length=1000; may be repeated.
+    /// A queue argument, such as x-max-length=1000; repeatable.
     #[arg(long = "argument", value_name = "NAME=VALUE", value_parser = argument)]
     arguments: Vec<(String, Value)>,
-    /// Queues that do not outlive a restart, and messages that are not persistent.
+    /// Use non-durable queues and transient messages.
     #[arg(long)]
     transient: bool,
-    /// The queues' names: this, a dash and a number.
+    /// Prefix of the queue names; a dash and a number are appended.
     #[arg(long, value_name = "TEXT", default_value = "bench")]
     queue_prefix: String,
-    /// Leave the queues there.
+    /// Do not delete the queues afterwards.
     #[arg(long)]
     keep: bool,
-    /// How long to wait for what does not come.
+    /// Timeout for outstanding confirms and deliveries.
     #[arg(long, value_name = "TIME", default_value = "30s")]
     patience: Period,
 }
@@ -85,7 +87,9 @@ pub(super) struct Args {
 /// Measures and reports; fails if a message was lost, duplicated or out of order.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.size < STAMP_SIZE {
-        return Err(CliError::Usage(format!("--size must be at least {STAMP_SIZE}: messages are numbered")));
+        return Err(CliError::Usage(format!(
+            "--size must be at least {STAMP_SIZE}: each message carries a sequence number"
+        )));
     }
     if let Some((from, to)) = &args.moves {
         return move_messages(args, from, to);
@@ -107,7 +111,7 @@ fn runtime() -> Result<Runtime, CliError> {
 
 fn move_messages(args: &Args, from: &str, to: &str) -> Result<ExitCode, CliError> {
     let [uri, ..] = args.uri.as_slice() else {
-        return Err(CliError::Usage("nowhere to connect to".to_owned()));
+        return Err(CliError::Usage("no URI to connect to".to_owned()));
     };
     let plan = MoverPlan {
         uri: uri.clone(),
@@ -119,7 +123,7 @@ fn move_messages(args: &Args, from: &str, to: &str) -> Result<ExitCode, CliError
     };
     let moved = runtime()?.block_on(Mover::run(&plan))?;
     output::show(moved, |moved| {
-        output::say(&format!("{} messages moved, {:.0} a second", moved.messages, moved.rate))
+        output::say(&format!("moved {} at {:.0} per second", plural(moved.messages, "message"), moved.rate))
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -212,9 +216,9 @@ fn show(args: &Args, report: &Report) -> Result<(), CliError> {
     if args.consumers > 0 {
         rows.push(row("delivered", report.delivered, report.deliver_rate, &report.end_to_end_latency));
     }
-    output::table(["", "messages", "a second", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms"], rows)?;
+    output::table(["", "messages", "rate/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms"], rows)?;
     output::say(&format!(
-        "attempted {}, refused {}, lost {}, duplicated {}, out of order {}, redelivered {}, foreign {}",
+        "attempted {}, rejected {}, lost {}, duplicated {}, out of order {}, redelivered {}, foreign {}",
         report.attempted,
         report.refused,
         report.lost,
@@ -244,7 +248,7 @@ fn rate(text: &str) -> Result<f64, String> {
 fn argument(text: &str) -> Result<(String, Value), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     if name.is_empty() || name.len() > 255 {
-        return Err("a name has 1 to 255 octets".to_owned());
+        return Err("the name must be 1 to 255 bytes long".to_owned());
     }
     let value = match value.parse::<i64>() {
         Ok(number) => Value::I64(number),

@@ -9,16 +9,17 @@ pub use warren_management::client::{Client, ClientError, encode};
 /// Which node to ask, and as whom.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Target {
-    /// The HTTP address of any node of the cluster.
+    /// The HTTP address of any node in the cluster.
     #[arg(long, global = true, env = "WARREN_NODE", default_value = "http://127.0.0.1:15672", value_name = "URL")]
     pub node: String,
-    /// The authorities that have signed the node's certificate, if the system does not know them.
+    /// CA certificates (PEM) to verify the node's certificate, instead of the system's.
     #[arg(long, global = true, env = "WARREN_AUTHORITIES", value_name = "FILE")]
     pub authorities: Option<PathBuf>,
-    /// The user to ask as.
+    /// The user to authenticate as.
     #[arg(long, global = true, env = "WARREN_USERNAME", default_value = "guest", value_name = "NAME")]
     pub username: String,
-    /// The user's password. Other users of this machine can see it here: better give a file.
+    /// The user's password (default: guest). Other local users can see it in the process list, so prefer
+    /// --password-file.
     #[arg(
         long,
         global = true,
@@ -29,7 +30,7 @@ pub struct Target {
         hide_default_value = true
     )]
     password: Secret,
-    /// A file with the user's password.
+    /// Read the user's password from a file.
     #[arg(long, global = true, env = "WARREN_PASSWORD_FILE", value_name = "FILE", value_parser = secret_file)]
     password_file: Option<Secret>,
 }

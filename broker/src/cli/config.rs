@@ -18,12 +18,12 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Say what is wrong with a configuration file, if anything is.
+    /// Validate a configuration file.
     Check {
-        /// The file.
+        /// The configuration file.
         file: PathBuf,
     },
-    /// Show what a node would run with: file, environment and settings together.
+    /// Print the effective configuration: the file, environment variables and --set options combined.
     Show(Settings),
 }
 

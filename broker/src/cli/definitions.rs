@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::Value;
 use warren_management::model::{Imported, Remark};
+use warren_replication::plural;
 
 use super::client::{Ask, ClientError, encode};
 use super::{CliError, output};
@@ -18,25 +19,24 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Write virtual hosts, users, permissions, parameters, policies, exchanges, queues and
-    /// bindings to a file.
+    /// Export virtual hosts, users, permissions, parameters, policies, exchanges, queues and bindings as JSON.
     Export {
-        /// Where to; without it, to standard output.
+        /// The output file. [default: standard output]
         file: Option<PathBuf>,
-        /// Only what is in this virtual host.
+        /// Export this virtual host only.
         #[arg(long, value_name = "NAME")]
         vhost: Option<String>,
     },
-    /// Make everything that a file lists. What is there already stays; a mistake in the file
-    /// is enough to change nothing.
+    /// Create the objects in a definitions file. Existing objects are kept. If the file has an error, nothing is
+    /// imported.
     Import {
         #[command(flatten)]
         from: From,
-        /// Pass over what cannot be imported.
+        /// Skip invalid entries and import the rest.
         #[arg(long)]
         skip_mistakes: bool,
     },
-    /// Say what an import would come to, and change nothing.
+    /// Validate a definitions file against the cluster without importing it.
     Check {
         #[command(flatten)]
         from: From,
@@ -46,9 +46,9 @@ pub(super) enum Action {
 /// Definitions that are there.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct From {
-    /// A file that this command, RabbitMQ or `rabbitmqadmin` wrote; `-` for standard input.
+    /// A file exported by Warren, RabbitMQ or `rabbitmqadmin`; `-` reads standard input.
     file: PathBuf,
-    /// Everything in it is meant for this virtual host.
+    /// Import everything into this virtual host.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
 }
@@ -74,7 +74,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             let Some(file) = file else { return output::json(&all).map(|()| ExitCode::SUCCESS) };
             let text = serde_json::to_string_pretty(&all).map_err(|error| CliError::Output(error.into()))?;
             std::fs::write(file, text + "\n").map_err(CliError::file("write", file))?;
-            output::say(&format!("definitions are in {}; users' password hashes are, too", file.display()))?;
+            output::say(&format!("exported definitions to {}; the file contains password hashes", file.display()))?;
             Ok(ExitCode::SUCCESS)
         }
         Action::Import { from, skip_mistakes } => {
@@ -87,8 +87,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 other => other.into(),
             })?;
             let done = match told.changes {
-                0 => "everything was there already".to_owned(),
-                changes => format!("done: {changes} changes"),
+                0 => "no changes: all definitions already exist".to_owned(),
+                changes => format!("imported: {}", plural(changes, "change")),
             };
             show(&from.file, told, &done)
         }
@@ -96,8 +96,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             let path = format!("{}?check=true", path(from.vhost.as_ref()));
             let told: Imported = client.post_text(&path, read(&from.file)?)?;
             let sound = match told.mistakes.len() {
-                0 => "it can be imported".to_owned(),
-                mistakes => format!("{mistakes} mistakes: it cannot be imported"),
+                0 => "the file is valid and can be imported".to_owned(),
+                mistakes => format!("{}: the file cannot be imported", plural(mistakes, "error")),
             };
             show(&from.file, told, &sound)
         }

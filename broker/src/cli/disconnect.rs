@@ -9,12 +9,12 @@ use super::{CliError, output};
 #[derive(Debug, clap::Args)]
 #[group(id = "whom", required = true, multiple = false, args = ["connection", "user"])]
 pub(super) struct Args {
-    /// A connection by its name: see `warren list connections`.
+    /// The connection's name, as shown by `warren list connections`.
     connection: Option<String>,
-    /// All connections of a user.
+    /// Close all connections of this user.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// What the client is told.
+    /// The reason sent to the client.
     #[arg(long, default_value = "closed by an operator", value_name = "TEXT")]
     reason: String,
     #[command(flatten)]

@@ -19,21 +19,21 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show all links: where, how fast, how far behind, what went wrong.
+    /// Show all federation links with their node, rate, lag and last error.
     #[command(visible_alias = "list")]
     Status {
         #[command(flatten)]
         target: Target,
     },
-    /// Make or change an upstream; policies say what is federated with it.
+    /// Create or update an upstream. Policies select the exchanges and queues to federate.
     #[command(alias = "upstream")]
     Add(Box<Upstream>),
-    /// Remove an upstream.
+    /// Delete an upstream.
     #[command(alias = "forget")]
     Delete {
-        /// Its name.
+        /// The upstream's name.
         name: String,
-        /// Its virtual host.
+        /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
         #[command(flatten)]
@@ -45,27 +45,27 @@ enum Action {
 /// `warren parameters set federation-upstream`.
 #[derive(Debug, clap::Args)]
 struct Upstream {
-    /// Its name.
+    /// The upstream's name.
     name: String,
-    /// Where it is; again for another node of it. `@FILE` is a file with a URI.
+    /// The upstream's URI; repeat it for further nodes of the same broker. `@FILE` reads the URI from a file.
     #[arg(long, value_name = "URI", required = true, value_parser = text_or_file)]
     uri: Vec<String>,
-    /// Its virtual host here.
+    /// The local virtual host.
     #[arg(long, default_value = "/")]
     vhost: String,
-    /// The exchange's name there, if it is another.
+    /// The upstream exchange, if its name differs from the local one.
     #[arg(long)]
     exchange: Option<String>,
-    /// The queue's name there, if it is another.
+    /// The upstream queue, if its name differs from the local one.
     #[arg(long)]
     queue: Option<String>,
-    /// Times that a message may be handed on.
+    /// Maximum number of federation links that a message may traverse.
     #[arg(long, value_name = "COUNT")]
     max_hops: Option<u32>,
-    /// Unacknowledged messages at most.
+    /// Maximum unacknowledged messages per link.
     #[arg(long, value_name = "COUNT")]
     prefetch: Option<u16>,
-    /// Seconds before a link connects again.
+    /// Delay before a link reconnects, in seconds.
     #[arg(long, value_name = "SECONDS")]
     reconnect_delay: Option<f64>,
     #[command(flatten)]
@@ -87,7 +87,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             parameters::put(&mut object, "prefetch-count", upstream.prefetch);
             parameters::put(&mut object, "reconnect-delay", upstream.reconnect_delay);
             parameters::set(&upstream.target, UPSTREAM, &upstream.vhost, &upstream.name, &Value::Object(object))?;
-            output::say(&format!("upstream {} is set; a policy says what is federated with it", upstream.name))?;
+            output::say(&format!(
+                "upstream {} is set; use a policy to federate exchanges or queues with it",
+                upstream.name
+            ))?;
         }
         Action::Delete { name, vhost, target } => {
             parameters::delete(target, UPSTREAM, vhost, name)?;

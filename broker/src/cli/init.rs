@@ -20,24 +20,22 @@ const MEMBERSHIP: u16 = 7200;
 /// What node to set up.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The configuration file to write. In one that is there, the options below are set and all else
-    /// stays.
+    /// The configuration file to write. If it exists, only the options below are changed.
     #[arg(long, env = "WARREN_CONFIG", value_name = "FILE", default_value = "/etc/warren/warren.toml")]
     config: PathBuf,
-    /// The node's name, unique in the cluster. [default: the machine's name]
+    /// The node's name, unique in the cluster. [default: the host name]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The address of this machine at which the other nodes reach it.
+    /// The IP address at which the other nodes reach this machine.
     #[arg(long, value_name = "IP")]
     address: IpAddr,
-    /// The names or addresses of all nodes, the same list on every node. [default: a cluster of this
-    /// node alone]
+    /// The host names or addresses of all nodes; use the same list on every node. [default: a single-node cluster]
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// The file with the secret of the cluster, or `-` for standard input. [default: make a new one]
+    /// A file with the cluster secret; `-` reads standard input. [default: generate a secret]
     #[arg(long, value_name = "FILE")]
     secret: Option<PathBuf>,
-    /// Make the node a witness: it votes, and has neither queues nor clients.
+    /// Make the node a witness: it votes, but hosts no queues and accepts no clients.
     #[arg(long)]
     votes_only: bool,
 }
@@ -62,7 +60,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     }
     std::fs::write(&args.config, file.to_string()).map_err(CliError::file("write", &args.config))?;
     load(Some(&args.config), [], &[])?;
-    output::say(&format!("{} is written", args.config.display()))?;
+    output::say(&format!("wrote {}", args.config.display()))?;
     if is_new && args.secret.is_none() && args.nodes.len() > 1 {
         output::say(&format!("the other nodes need the same secret: copy {} to them first", secret.display()))?;
     }
@@ -142,6 +140,6 @@ mod tests {
         assert!(load(Some(&file), [], &[]).unwrap().node.votes_only && !config.node.votes_only);
         assert_eq!(std::fs::read_to_string(other.path().join(SECRET)).unwrap(), secret);
         let error = run(&args(file, Some(folder.path().join(SECRET)))).unwrap_err().to_string();
-        assert!(error.contains("is there already"), "{error}");
+        assert!(error.contains("already exists"), "{error}");
     }
 }

@@ -10,17 +10,17 @@ use super::{CliError, output};
 /// What to do with the limits of one virtual host or user.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Limit {
-    /// Set limits; those that are not named stay as they are.
+    /// Set limits. Limits that are not named are unchanged.
     Set {
-        /// The name of what is limited.
+        /// The name of the user or virtual host.
         name: String,
-        /// As in RabbitMQ: {"max-connections": 100}; a negative number lifts the limit.
+        /// The limits as JSON, such as `{"max-connections": 100}`. A negative number removes a limit.
         definition: String,
     },
-    /// Lift all limits.
+    /// Remove all limits.
     #[command(alias = "clear")]
     Delete {
-        /// The name of what is limited.
+        /// The name of the user or virtual host.
         name: String,
     },
 }
@@ -34,7 +34,7 @@ impl Limit {
                     CliError::Usage(format!("expected limits such as {{\"max-connections\": 100}}: {error}"))
                 })?;
                 client.put::<()>(&format!("{place}/{}", encode(name)), &definition)?;
-                output::say(&format!("{name} is limited"))
+                output::say(&format!("limits of {name} are set"))
             }
             Self::Delete { name } => {
                 client.delete::<()>(&format!("{place}/{}", encode(name)), &[])?;

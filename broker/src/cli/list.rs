@@ -12,11 +12,11 @@ use super::{CliError, output};
 /// What to list, and how.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// What to list.
+    /// The type of object to list.
     what: What,
-    /// Fields of the HTTP API, with dots between parts: `client_properties.product`.
+    /// The columns to show: field names of the HTTP API, such as `client_properties.product`.
     columns: Vec<String>,
-    /// Only this virtual host.
+    /// List this virtual host only.
     #[arg(long, value_name = "VHOST")]
     vhost: Option<String>,
     #[command(flatten)]
@@ -25,11 +25,11 @@ pub(super) struct Args {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum What {
-    /// Connections of clients.
+    /// Client connections.
     Connections,
-    /// Their channels.
+    /// Channels.
     Channels,
-    /// Their consumers.
+    /// Consumers.
     Consumers,
     /// Exchanges.
     Exchanges,

@@ -19,7 +19,8 @@ pub(super) struct Completion {
 /// Where to.
 #[derive(Debug, clap::Args)]
 pub(super) struct Manual {
-    /// A folder, such as /usr/local/share/man/man1.
+    /// The output directory, such as /usr/local/share/man/man1.
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
@@ -31,8 +32,12 @@ pub(super) fn complete(args: &Completion) -> Result<ExitCode, CliError> {
 }
 
 pub(super) fn write(args: &Manual) -> Result<ExitCode, CliError> {
-    std::fs::create_dir_all(&args.folder).map_err(CliError::file("make the folder", &args.folder))?;
-    clap_mangen::generate_to(Cli::command(), &args.folder).map_err(CliError::file("write pages to", &args.folder))?;
-    output::say(&format!("`man warren` is there if MANPATH has the folder above {}", args.folder.display()))?;
+    std::fs::create_dir_all(&args.folder).map_err(CliError::file("create the directory", &args.folder))?;
+    clap_mangen::generate_to(Cli::command(), &args.folder)
+        .map_err(CliError::file("write man pages to", &args.folder))?;
+    output::say(&format!(
+        "wrote man pages to {}; `man warren` finds them if its parent directory is in MANPATH",
+        args.folder.display()
+    ))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use warren_amqp::uri::Uri;
 use warren_management::client;
 use warren_management::model::ClusterView;
+use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
 use super::definitions::say_notes;
@@ -24,31 +25,29 @@ use crate::migrate::{self, Definitions, Import, Journal, Move, Problems, Progres
 /// be stopped at any time; run again, it goes on.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// RabbitMQ's management API, http://user:password@host:15672 or https://…, or a file of
-    /// exported definitions. `@FILE` is a file with the address.
+    /// The URL of RabbitMQ's management API (`http://user:password@host:15672`, or HTTPS), or an exported
+    /// definitions file. `@FILE` reads the URL from a file.
     #[arg(value_parser = text_or_file)]
     from: String,
-    /// RabbitMQ's AMQP address, amqp://user:password@host:5672; by default the
-    /// host and user of the management API.
+    /// RabbitMQ's AMQP URI, `amqp://user:password@host:5672`. [default: the host and user of the management API]
     #[arg(long, value_name = "URI", value_parser = uri)]
     from_amqp: Option<Uri>,
-    /// Where this cluster takes clients; by default the address of the node that
-    /// is asked, with its user and password.
+    /// This cluster's AMQP URI. [default: the AMQP address of --node, with the same credentials]
     #[arg(long, value_name = "URI", value_parser = uri)]
     to_amqp: Option<Uri>,
-    /// Remembers what there was to move, across interruptions.
+    /// The file that records progress, so that an interrupted migration can resume.
     #[arg(long, value_name = "FILE", default_value = "warren-migrate.json")]
     journal: PathBuf,
-    /// Where RabbitMQ's policies are written as a policy file, to be read and applied.
+    /// The policy file that RabbitMQ's policies are converted to. Review it, then apply it.
     #[arg(long, value_name = "FILE", default_value = "warren-migrate-policy.toml")]
     policy_file: PathBuf,
-    /// Definitions only: messages stay where they are.
+    /// Migrate definitions only, and leave the messages in RabbitMQ.
     #[arg(long)]
     no_messages: bool,
-    /// Queues that are moved at a time.
+    /// Number of queues to move in parallel.
     #[arg(long, value_name = "COUNT", default_value_t = 8)]
     jobs: usize,
-    /// Unacknowledged messages of each queue at most.
+    /// Maximum unacknowledged messages per queue.
     #[arg(long, value_name = "COUNT", default_value_t = 1000)]
     prefetch: u16,
     #[command(flatten)]
@@ -64,19 +63,19 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     let (all, from) = source(args)?;
     let definitions: Definitions = serde_json::from_value(all.clone())
-        .map_err(|error| CliError::Usage(format!("{}: not RabbitMQ's definitions: {error}", shown(&args.from))))?;
+        .map_err(|error| CliError::Usage(format!("{}: not a RabbitMQ definitions file: {error}", shown(&args.from))))?;
     let to = target(args, &client)?;
-    let runtime = Runtime::new().map_err(|error| CliError::Node(format!("the runtime did not start: {error}")))?;
+    let runtime = Runtime::new().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
     let mut problems = Problems::default();
 
     output::say(&format!(
-        "RabbitMQ {}: {} vhosts, {} users, {} exchanges, {} queues, {} bindings",
+        "RabbitMQ {}: {}, {}, {}, {}, {}",
         definitions.rabbit_version.as_deref().unwrap_or("of unknown version"),
-        definitions.vhosts.len(),
-        definitions.users.len(),
-        definitions.exchanges.len(),
-        definitions.queues.len(),
-        definitions.bindings.len(),
+        plural(definitions.vhosts.len(), "vhost"),
+        plural(definitions.users.len(), "user"),
+        plural(definitions.exchanges.len(), "exchange"),
+        plural(definitions.queues.len(), "queue"),
+        plural(definitions.bindings.len(), "binding")
     ))?;
     let import = Import { client: &client, administrator: &args.target.username, definitions: &all };
     let mut notes = import.make(&mut problems)?;
@@ -84,7 +83,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     say_notes(&notes)?;
     policies(args, &definitions, &mut problems)?;
     tell(&problems)?;
-    output::say("definitions are there")?;
+    output::say("definitions are imported")?;
     let ended = match from.filter(|_| !args.no_messages) {
         Some(from) => messages(args, &runtime, &definitions, from, to)?,
         None => ExitCode::SUCCESS,
@@ -96,7 +95,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 }
 
 fn tell(problems: &Problems) -> Result<(), CliError> {
-    problems.all().iter().try_for_each(|problem| output::say(&format!("not taken over: {problem}")))
+    problems.all().iter().try_for_each(|problem| output::say(&format!("not migrated: {problem}")))
 }
 
 /// The definitions, and the broker that has the messages, if it is known.
@@ -105,7 +104,7 @@ fn source(args: &Args) -> Result<(Value, Option<Uri>), CliError> {
         let path = Path::new(&args.from);
         let text = std::fs::read(path).map_err(CliError::file("read", path))?;
         let definitions = serde_json::from_slice(&text)
-            .map_err(|error| CliError::Usage(format!("{}: no JSON: {error}", path.display())))?;
+            .map_err(|error| CliError::Usage(format!("{}: invalid JSON: {error}", path.display())))?;
         return Ok((definitions, args.from_amqp.clone()));
     }
     let wrong = || CliError::Usage(format!("{}: expected http://user:password@host:port", shown(&args.from)));
@@ -142,7 +141,7 @@ fn target(args: &Args, client: &Client) -> Result<Uri, CliError> {
     let view: ClusterView = client.get("/api/nodes", &[])?;
     let node = view.nodes.iter().find(|node| node.name == view.answered_by);
     let amqp = node.map(|node| node.amqp.clone()).filter(|amqp| !amqp.is_empty());
-    let amqp = amqp.ok_or_else(|| CliError::Usage("the node does not say where it takes clients: --to-amqp".into()))?;
+    let amqp = amqp.ok_or_else(|| CliError::Usage("the node reports no AMQP address: use --to-amqp".into()))?;
     let (username, password) = (args.target.username.clone(), args.target.password().expose().to_owned());
     Ok(Uri { username, password, ..Uri::guest(&amqp) })
 }
@@ -153,7 +152,10 @@ fn policies(args: &Args, definitions: &Definitions, problems: &mut Problems) -> 
         return Ok(());
     }
     std::fs::write(&args.policy_file, text).map_err(CliError::file("write", &args.policy_file))?;
-    output::say(&format!("policies are in {0}: read it, then `warren policy apply {0}`", args.policy_file.display()))
+    output::say(&format!(
+        "wrote policies to {0}: review the file, then run `warren policy apply {0}`",
+        args.policy_file.display()
+    ))
 }
 
 fn messages(
@@ -169,7 +171,7 @@ fn messages(
     let (source, before) = (lengths(&from)?, lengths(&to)?);
     let mut journal = Journal::open(&args.journal, &from.to_string(), &to.to_string())?;
     if journal.is_resumed() {
-        output::say(&format!("going on with what {} remembers", args.journal.display()))?;
+        output::say(&format!("resuming from {}", args.journal.display()))?;
     }
     let of =
         |lengths: &BTreeMap<(String, String), u64>, name: &(String, String)| lengths.get(name).copied().unwrap_or(0);
@@ -220,22 +222,29 @@ fn messages(
     bar.finish_and_clear();
     progress.note(&mut journal);
     journal.save()?;
-    output::say(&format!("{} messages of {} queues moved in this run", progress.moved(), progress.queues()))?;
+    output::say(&format!(
+        "moved {} from {} in this run",
+        plural(progress.moved(), "message"),
+        plural(progress.queues(), "queue")
+    ))?;
     if !whole {
-        output::say("stopped before the end; run again to go on")?;
+        output::say("interrupted; run the command again to resume")?;
         return Ok(ExitCode::FAILURE);
     }
     let failed = progress.failed();
     for ((vhost, name), error) in &failed {
-        output::say(&format!("queue '{name}' of vhost '{vhost}' was not moved: {error}"))?;
+        output::say(&format!("queue '{name}' in vhost '{vhost}' was not moved: {error}"))?;
     }
     let verdict = Verdict::of(&journal, &queues, &lengths(&from)?, &lengths(&to)?);
     output::say(&format!(
-        "{} messages expected, {} arrived, {} left behind, {} more than expected (twice after an interruption, or new)",
-        verdict.expected, verdict.arrived, verdict.left, verdict.more
+        "{} expected, {} arrived, {} left behind, {} extra (new, or duplicated by an interruption)",
+        plural(verdict.expected, "message"),
+        verdict.arrived,
+        verdict.left,
+        verdict.more
     ))?;
     for ((vhost, name), missing) in &verdict.short {
-        output::say(&format!("queue '{name}' of vhost '{vhost}': {missing} fewer than expected"))?;
+        output::say(&format!("queue '{name}' in vhost '{vhost}': {missing} fewer than expected"))?;
     }
     Ok(if verdict.is_good() && failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

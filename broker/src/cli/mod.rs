@@ -52,83 +52,84 @@ use warren_broker::descriptors;
 struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// For programs: one JSON document, and errors as JSON.
+    /// Print one JSON document, and errors as JSON.
     #[arg(long, global = true)]
     json: bool,
 }
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0  done; of commands that look: all is well
-  1  refused, failed, or not all is well
-  2  the command line is wrong: nothing was asked
-  3  nobody could do it now: no answer from the node, or too few nodes are up";
+  0  success (`warren status` checks the cluster's health only with --strict)
+  1  the request was rejected, the command failed, or a check found a problem
+  2  invalid command line; no request was sent
+  3  unavailable: the node did not respond, or too few nodes are up";
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one node of a cluster.
     Server(server::Args),
-    /// Run a whole cluster on this machine.
+    /// Run a local cluster for development and testing.
     Cluster(cluster::Args),
-    /// Show the cluster's nodes, who leads the catalog, and alarms.
+    /// Show the cluster's nodes, the catalog leader and alarms.
     Status(status::Args),
-    /// Show queues: leader, mirrors, in sync or why not, messages, rates.
+    /// Show queues with their leader, mirrors, state, messages and rates, or manage them.
     Queues(queues::Args),
     /// List connections, channels, consumers, exchanges or bindings.
     List(list::Args),
-    /// Show what waits in a delayed-message exchange; cancel or move messages there.
+    /// List, cancel or reschedule the messages in a delayed-message exchange.
     Scheduled(scheduled::Args),
-    /// Show the way of a message through queues whose policy traces them.
+    /// Show the path of a message through traced queues.
     Trace(trace::Args),
-    /// Close clients' connections.
+    /// Close client connections.
     Disconnect(disconnect::Args),
     /// Check, apply, list and explain policies.
     Policy(policy::Args),
-    /// Change which nodes belong to the cluster.
+    /// Drain nodes, or remove them from the cluster.
     Node(node::Args),
     /// Manage users.
     User(user::Args),
     /// Manage virtual hosts.
     Vhost(vhost::Args),
-    /// Manage what users may do in a virtual host.
+    /// Manage users' permissions in virtual hosts.
     Permissions(permissions::Args),
-    /// Manage runtime parameters: shovels, federation upstreams.
+    /// Manage runtime parameters, such as shovels and federation upstreams.
     Parameters(parameters::Args),
-    /// Export, check and import definitions: everything but messages, as one file.
+    /// Export, check and import definitions (everything except messages).
     Definitions(definitions::Args),
     /// Manage shovels, which move messages between queues, exchanges and brokers.
     Shovel(shovel::Args),
-    /// Manage federation: what this cluster takes from others.
+    /// Manage federation upstreams and show their links.
     Federation(federation::Args),
-    /// Show the sites of multi-active policies, and drain this one.
+    /// Show and manage the sites of multi-active policies.
     Site(site::Args),
-    /// Follow another cluster as its standby, take over from it, and give back.
+    /// Manage a standby site: follow another cluster, take over and fail back.
     Standby(standby::Args),
-    /// Take everything of a running RabbitMQ over, its messages included.
+    /// Migrate definitions and messages from a running RabbitMQ broker.
     Migrate(Box<migrate::Args>),
-    /// Make the configuration of a node of a new or existing cluster, and the cluster's secret.
+    /// Write a node's configuration file and the cluster secret.
     Init(init::Args),
-    /// Print a new secret for a cluster.
+    /// Generate a cluster secret and print it.
     Secret(secret::Args),
     /// Check and show node configuration.
     Config(config::Args),
-    /// Write messages and definitions to files while the cluster serves.
+    /// Back up messages and definitions from a running cluster.
     Backup(backup::Args),
-    /// Bring messages and definitions of a backup back.
+    /// Restore messages and definitions from a backup.
     Restore(restore::Args),
-    /// Look for what could go wrong with a node on this machine, before its first start or later.
+    /// Check this machine for problems that would affect a node. Covers ports, DNS, peers, clocks, file limits,
+    /// memory, disk, secrets and certificates, and changes nothing.
     Doctor(doctor::Args),
-    /// Make the last disk of a cluster a cluster again, when most others are lost.
+    /// Rebuild a cluster from one node's data after a majority of the nodes is permanently lost.
     Recover(recover::Args),
-    /// List the messages of a log that an unclean takeover left behind.
+    /// List the messages that were set aside after an unclean takeover.
     Salvage(salvage::Args),
     /// Measure throughput and latency of any AMQP 0-9-1 broker.
     Bench(bench::Args),
-    /// Hurt a cluster of this machine under load, and account for every message.
+    /// Inject faults into a local cluster under load, and account for every message.
     Drill(drill::Args),
-    /// Write what a shell needs to complete these commands.
+    /// Print a shell completion script.
     Completion(manual::Completion),
-    /// Write manual pages.
+    /// Generate man pages.
     Manual(manual::Manual),
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use warren_config::Period;
 use warren_management::model::DrainView;
+use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};
 use super::{CliError, output};
@@ -19,26 +20,25 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Take a dead node out of the cluster for good.
+    /// Permanently remove a stopped node from the cluster.
     #[command(alias = "forget")]
     Delete {
         /// The node's name.
         name: String,
-        /// Even if queues lose their last copy; they are deleted.
+        /// Remove the node even if it has the last replica of a queue. Such queues are deleted.
         #[arg(long)]
         force: bool,
     },
-    /// Move everything that a node leads to other nodes, which have it in sync; it
-    /// gets no new queues to lead and no new copies until it is undrained. Waits
-    /// until it leads nothing that another node could, and fails if a queue stays.
+    /// Move queue leadership from a node to in-sync mirrors. The node gets no new leaders or replicas until it is
+    /// undrained. Waits for the transfers, and fails if a queue cannot be moved.
     Drain {
         /// The node's name.
         name: String,
-        /// How long to wait.
+        /// Time to wait for the transfers.
         #[arg(long, default_value = "60s", value_name = "TIME")]
         timeout: Period,
     },
-    /// Let a drained node lead again; `warren queues rebalance` gives it its share.
+    /// Let a drained node lead queues again. Run `warren queues rebalance` to move leaders back.
     Undrain {
         /// The node's name.
         name: String,
@@ -51,12 +51,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::Delete { name, force } => {
             let force = if *force { "true" } else { "false" };
             client.delete::<()>(&format!("/api/nodes/{}", encode(name)), &[("force", force)])?;
-            output::say(&format!("{name} is no longer of the cluster"))?;
+            output::say(&format!("{name} is removed from the cluster"))?;
         }
         Action::Drain { name, timeout } => return drain(&client, name, timeout.get()),
         Action::Undrain { name } => {
             client.delete::<DrainView>(&path(name), &[])?;
-            output::say(&format!("{name} may lead again; `warren queues rebalance` gives it its share"))?;
+            output::say(&format!("{name} can lead queues again; run `warren queues rebalance` to move leaders back"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -75,7 +75,8 @@ fn drain(client: &Client, name: &str, timeout: Duration) -> Result<ExitCode, Cli
         if said.replace(now) != Some(now) {
             let (moving, waiting) = now;
             output::say(&format!(
-                "queues that are being handed over: {moving}; that wait for a mirror to catch up: {waiting}"
+                "transferring {}; {waiting} waiting for a mirror to catch up",
+                plural(moving, "queue")
             ))?;
         }
         std::thread::sleep(GLANCE);
@@ -89,15 +90,18 @@ fn drain(client: &Client, name: &str, timeout: Duration) -> Result<ExitCode, Cli
 /// Describes the result of a drain, in sentences.
 fn outcome(view: &DrainView) -> Vec<String> {
     let DrainView { node, moving, waiting, stuck, .. } = view;
-    let stays = |queue: &String| format!("{queue} stays: no other node that is up has a copy of it");
+    let stays = |queue: &String| format!("{queue} cannot be moved: no other running node has a replica");
     let mut lines: Vec<String> = stuck.iter().map(stays).collect();
     lines.push(match (moving + waiting, stuck.len()) {
         (0, 0) => format!("{node} is drained"),
         (0, stuck) => format!(
-            "{node} is NOT drained: {stuck} queues stop while it is down. Give them a policy with more replicas, or \
-             start the nodes that have the others"
+            "{node} is NOT drained: {} will be unavailable while it is down. Apply a policy with more \
+             replicas, or start the nodes that have the other replicas",
+            plural(stuck, "queue")
         ),
-        (left, stuck) => format!("{node} is not drained yet: {} queues left; ask again", left + stuck as u64),
+        (left, stuck) => {
+            format!("{node} is not drained yet: {} left; run the command again", plural(left + stuck as u64, "queue"))
+        }
     });
     lines
 }
@@ -112,7 +116,7 @@ mod tests {
         assert_eq!(outcome(&view), ["node-1 is drained"]);
         view.stuck.push("orders in /".to_owned());
         let told = outcome(&view);
-        assert_eq!(told[0], "orders in / stays: no other node that is up has a copy of it");
-        assert!(told[1].starts_with("node-1 is NOT drained: 1 queues stop"), "{told:?}");
+        assert_eq!(told[0], "orders in / cannot be moved: no other running node has a replica");
+        assert!(told[1].starts_with("node-1 is NOT drained: 1 queue will be unavailable"), "{told:?}");
     }
 }

@@ -19,24 +19,24 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Make or change a parameter.
+    /// Create or update a parameter.
     Set {
         #[command(flatten)]
         which: Which,
-        /// Its value in JSON, or `@FILE` for what is in a file.
+        /// The value as JSON; `@FILE` reads it from a file.
         #[arg(value_parser = json)]
         value: Value,
         #[command(flatten)]
         target: Target,
     },
-    /// Show parameters. URIs in them may hold passwords.
+    /// List parameters. Their URIs may contain passwords.
     List {
-        /// Only this component's.
+        /// List this component only.
         component: Option<String>,
         #[command(flatten)]
         target: Target,
     },
-    /// Remove a parameter.
+    /// Delete a parameter.
     #[command(alias = "clear")]
     Delete {
         #[command(flatten)]
@@ -49,11 +49,11 @@ enum Action {
 /// Which parameter.
 #[derive(Debug, clap::Args)]
 struct Which {
-    /// Whose: shovel, federation-upstream, federation-upstream-set.
+    /// The component: shovel, federation-upstream or federation-upstream-set.
     component: String,
-    /// Its name.
+    /// The parameter's name.
     name: String,
-    /// Its virtual host.
+    /// The virtual host.
     #[arg(long, default_value = "/")]
     vhost: String,
 }

@@ -13,23 +13,23 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Let a user into a virtual host, by three regular expressions for the names of
-    /// queues and exchanges. Without them the user may do everything there.
+    /// Grant a user access to a virtual host. Three regular expressions match the names of queues and exchanges;
+    /// without them, the user gets full access.
     Set {
         /// The user.
         user: String,
-        /// What may be declared and deleted; '' is nothing.
+        /// Resources that the user may declare and delete; '' matches none.
         #[arg(requires_all = ["write", "read"])]
         configure: Option<String>,
-        /// What may be published and bound to.
+        /// Resources that the user may publish to or use as the destination of a binding.
         write: Option<String>,
-        /// What may be consumed and bound from.
+        /// Resources that the user may consume from or use as the source of a binding.
         read: Option<String>,
         /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
     },
-    /// Keep a user out of a virtual host.
+    /// Revoke a user's access to a virtual host.
     #[command(alias = "clear")]
     Delete {
         /// The user.
@@ -38,27 +38,27 @@ pub(super) enum Action {
         #[arg(long, default_value = "/")]
         vhost: String,
     },
-    /// Let a user publish to, and bind by, only some routing keys of a topic
-    /// exchange. {username} and {vhost} in the expressions stand for the user's own.
+    /// Restrict the routing keys that a user may use with a topic exchange. `{username}` and `{vhost}` are expanded
+    /// in the regular expressions.
     SetTopic {
         /// The user.
         user: String,
         /// The topic exchange.
         exchange: String,
-        /// With which keys it may publish.
+        /// Routing keys that the user may publish with.
         write: String,
-        /// By which keys it may bind.
+        /// Routing keys that the user may bind with.
         read: String,
         /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
     },
-    /// Let a user use every routing key again.
+    /// Remove a user's topic permissions, which allows all routing keys.
     #[command(alias = "clear-topic")]
     DeleteTopic {
         /// The user.
         user: String,
-        /// Of this topic exchange only.
+        /// Remove them for this exchange only.
         #[arg(long)]
         exchange: Option<String>,
         /// The virtual host.
@@ -77,25 +77,27 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             client.put::<()>(&path("permissions", vhost, user), &permissions)?;
             let PermissionsView { configure, write, read } = permissions;
             output::say(&format!(
-                "user {user} may declare '{configure}', publish to '{write}' and consume '{read}' in virtual host {vhost}"
+                "user {user} has configure '{configure}', write '{write}' and read '{read}' in virtual host \
+                 {vhost}"
             ))?;
         }
         Action::Delete { user, vhost } => {
             client.delete::<()>(&path("permissions", vhost, user), &[])?;
-            output::say(&format!("user {user} may not use virtual host {vhost}"))?;
+            output::say(&format!("user {user} has no access to virtual host {vhost}"))?;
         }
         Action::SetTopic { user, exchange, write, read, vhost } => {
             let topics = TopicsView { write: write.clone(), read: read.clone() };
             let wanted = PutTopics { exchange: exchange.clone(), topics };
             client.put::<()>(&path("topic-permissions", vhost, user), &wanted)?;
             output::say(&format!(
-                "user {user} may publish with '{write}' and bind by '{read}' at exchange {exchange} in virtual host {vhost}"
+                "user {user} has topic permissions write '{write}' and read '{read}' on exchange {exchange} \
+                 in virtual host {vhost}"
             ))?;
         }
         Action::DeleteTopic { user, exchange, vhost } => {
             let query = exchange.as_deref().map(|exchange| ("exchange", exchange));
             client.delete::<()>(&path("topic-permissions", vhost, user), query.as_slice())?;
-            output::say(&format!("user {user} may use every routing key in virtual host {vhost}"))?;
+            output::say(&format!("topic permissions of user {user} in virtual host {vhost} are removed"))?;
         }
     }
     Ok(ExitCode::SUCCESS)

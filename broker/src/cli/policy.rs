@@ -13,6 +13,7 @@ use warren_management::model::{
 use warren_management::policy::{self, PolicyFile, PolicyFileError};
 use warren_membership::catalog::policies::Policies;
 use warren_policy::QueueType;
+use warren_replication::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};
@@ -31,53 +32,53 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Say what is wrong with a policy file, and what is doubtful. Needs no cluster; one
-    /// that can be asked also says which nodes it does not have.
+    /// Validate a policy file and warn about risky settings. Works offline; if a cluster is reachable, node names
+    /// are checked too.
     Check {
         /// The policy file.
         file: PathBuf,
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Make a file's policies the cluster's.
+    /// Replace the cluster's policies with those in a file.
     Apply {
         /// The policy file.
         file: PathBuf,
-        /// Wait until all queues are where their policies want them, for so long.
+        /// Wait up to this long for all queues to be placed according to their policies.
         #[arg(long, value_name = "TIME")]
         wait: Option<Period>,
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Show the policies in force.
+    /// List the policies in effect.
     List {
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Say what applying a file would change, line by line.
+    /// Show the changes that applying a file would make.
     Diff {
         /// The policy file.
         file: PathBuf,
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Make another node the primary of a primary-backup policy.
+    /// Switch the primary of a primary-backup policy to another node.
     Primary {
         /// The policy.
         policy: String,
-        /// The node's name; it has to be in sync in all of the policy's queues.
+        /// The new primary. It must be in sync for all queues of the policy.
         #[arg(value_name = "NODE")]
         primary: String,
         /// The policy's virtual host.
@@ -85,23 +86,23 @@ enum Action {
         vhost: String,
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Say which policy a queue gets, why, and what that means.
+    /// Explain which policy applies to a queue, and its effect.
     Explain {
-        /// The queue's name; it need not exist.
+        /// The queue's name. The queue does not have to exist.
         queue: String,
-        /// Its virtual host.
+        /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
-        /// Ask this policy file, without a cluster.
+        /// Evaluate this policy file offline instead of querying the cluster.
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
         target: Target,
-        /// For programs: JSON.
+        /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
     },
@@ -122,7 +123,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             if *json {
                 output::json(&body)?;
             } else {
-                output::say(&format!("{primary} is the primary of policy {policy}, as soon as it has everything"))?;
+                output::say(&format!("{primary} becomes the primary of policy {policy} as soon as it has caught up"))?;
             }
         }
         Action::Explain { queue, vhost, file, target, json } => {
@@ -170,7 +171,7 @@ impl Checked {
                 output::say(&format!("{kind}: {line}"))?;
             }
         }
-        output::say(&format!("{} is valid: {} policies", file.display(), self.policies))
+        output::say(&format!("{} is valid: {}", file.display(), plural(self.policies, "policy")))
     }
 }
 
@@ -184,8 +185,8 @@ fn apply(file: &Path, target: &Target, wait: Option<Duration>, json: bool) -> Re
         output::json(&applied)?;
     } else {
         checked.say(file)?;
-        let how = if applied.changed { "applied" } else { "in force already" };
-        output::say(&format!("{} policies {how}, revision {}", applied.policies, applied.revision))?;
+        let how = if applied.changed { "applied" } else { "already in effect" };
+        output::say(&format!("{} {how}, revision {}", plural(applied.policies, "policy"), applied.revision))?;
     }
     wait.map_or(Ok(ExitCode::SUCCESS), |wait| settle(&client, wait))
 }
@@ -197,11 +198,11 @@ fn settle(client: &Client, wait: Duration) -> Result<ExitCode, CliError> {
         let queues: Vec<QueueRow> = client.get("/api/queues", &[])?;
         let moving: Vec<&QueueRow> = queues.iter().filter(|queue| queue.is_moving()).collect();
         if moving.is_empty() {
-            output::complain("all queues are where their policies want them");
+            output::complain("all queues are placed according to their policies");
             return Ok(ExitCode::SUCCESS);
         }
         if Instant::now() >= deadline {
-            output::complain(&format!("{} of {} queues are still on their way:", moving.len(), queues.len()));
+            output::complain(&format!("still moving {} of {}:", moving.len(), plural(queues.len(), "queue")));
             for queue in moving.iter().take(SHOWN) {
                 output::complain(&format!("  {} in vhost {}: {}", queue.name, queue.vhost, queue.why));
             }
@@ -230,7 +231,7 @@ fn diff(file: &Path, target: &Target, json: bool) -> Result<(), CliError> {
         changed(&of, &sentences(&queue.now), &sentences(&queue.then))?;
     }
     let (policies, queues) = (diff.removed.len() + diff.added.len() + diff.changed.len(), diff.queues.len());
-    output::say(&format!("{policies} policies and the plans of {queues} queues would change"))
+    output::say(&format!("{} and {} would change", plural(policies, "policy"), plural(queues, "queue")))
 }
 
 /// Shows removed and added lines, but not those that stay.
@@ -269,7 +270,7 @@ fn list(target: &Target, json: bool) -> Result<(), CliError> {
         ]
     });
     output::table(header, rows)?;
-    output::say(&format!("revision {}; the first one that matches is in force", view.revision))
+    output::say(&format!("revision {}; the first matching policy applies", view.revision))
 }
 
 fn explain(explanation: &Explanation) -> Result<(), CliError> {
@@ -290,8 +291,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_compared_part_by_part() {
-        let now =
-            "Policy 'a' is in force: the queue is mirrored on up to 2 nodes; the first leads. A confirm means: x.";
+        let now = "Policy 'a' applies: the queue is mirrored on up to 2 nodes; the first leads. A confirm means: x.";
         let then = now.replace("up to 2", "up to 3");
         let (now, then) = (sentences(now), sentences(&then));
         let changed: Vec<_> = now.iter().filter(|part| !then.contains(part)).collect();

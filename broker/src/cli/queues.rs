@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use warren_config::Period;
 use warren_management::model::{LagRow, MoveRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
+use warren_replication::plural;
 
 use super::client::{Client, Target, encode};
 use super::{CliError, output};
@@ -24,65 +25,64 @@ pub(super) struct Args {
     action: Option<Action>,
     #[command(flatten)]
     target: Target,
-    /// Only this virtual host.
+    /// Show this virtual host only.
     #[arg(long, value_name = "VHOST")]
     vhost: Option<String>,
-    /// Only queues of this name.
+    /// Show only queues with this name.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Spread leaders evenly over the nodes, as far as policies and in-sync
-    /// replicas let them: queues are handed over, clients notice nothing.
+    /// Spread queue leaders evenly across the nodes, as far as policies and in-sync replicas allow. Clients stay
+    /// connected.
     Rebalance {
-        /// Only this virtual host's queues move.
+        /// Rebalance this virtual host only.
         #[arg(long, alias = "only", value_name = "VHOST")]
         vhost: Option<String>,
-        /// Only say what would move.
+        /// Show the planned moves without making them.
         #[arg(long)]
         dry_run: bool,
-        /// How long to wait until they have moved.
+        /// Time to wait for the moves.
         #[arg(long, default_value = "30s", value_name = "TIME")]
         timeout: Period,
     },
-    /// Give the replicas of a queue that wait for it (policy key `synchronization`)
-    /// their copies. The queue serves meanwhile.
+    /// Start synchronizing the mirrors of a queue whose policy has manual `synchronization`. The queue stays
+    /// available.
     Sync {
         #[command(flatten)]
         queue: Named,
-        /// Wait until they are in sync, for so long.
+        /// Wait up to this long for the mirrors to be in sync.
         #[arg(long, value_name = "TIME")]
         wait: Option<Period>,
     },
-    /// Let any replica lead a queue that is down, whatever it lacks: what only the others
-    /// have is put aside when they are back.
+    /// Force the election of an out-of-sync replica for a queue that is down. Messages that only the other replicas
+    /// have are set aside when those replicas return.
     Elect {
         #[command(flatten)]
         queue: Named,
-        /// Messages may be lost by it.
+        /// Confirm that messages may be lost.
         #[arg(long, required = true)]
         unclean: bool,
     },
-    /// Say that it is known what takeovers may have cost: `warren queues` tells of them
-    /// until then.
+    /// Acknowledge unclean takeovers. `warren queues` reports their possible message loss until then.
     Acknowledge {
-        /// The queue's name; without it all of them.
+        /// The queue's name. [default: all queues]
         queue: Option<String>,
-        /// Its virtual host.
+        /// The virtual host.
         #[arg(long, value_name = "VHOST")]
         vhost: Option<String>,
     },
-    /// Move dead letters back from a parking queue: each to the queue where it died first, or all to
-    /// one queue. A message leaves the parking queue when its new queue has it.
+    /// Move dead-lettered messages from a parking queue back to their original queues, or to another queue. A
+    /// message is removed only after its destination has confirmed it.
     Redrive {
         #[command(flatten)]
         queue: Named,
-        /// The queue that gets all messages.
+        /// Move all messages to this queue.
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
-        /// So many messages at most.
+        /// Maximum number of messages to move.
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
@@ -91,18 +91,18 @@ enum Action {
         #[command(flatten)]
         queue: Named,
     },
-    /// Delete a queue with its messages.
+    /// Delete a queue and its messages.
     Delete {
         #[command(flatten)]
         queue: Named,
-        /// Only if it has no messages.
+        /// Delete the queue only if it is empty.
         #[arg(long)]
         if_empty: bool,
-        /// Only if it has no consumers.
+        /// Delete the queue only if it has no consumers.
         #[arg(long)]
         if_unused: bool,
     },
-    /// Let the replicas that are not in sync yet wait again.
+    /// Cancel a manual synchronization.
     CancelSync {
         #[command(flatten)]
         queue: Named,
@@ -114,7 +114,7 @@ enum Action {
 struct Named {
     /// The queue's name.
     queue: String,
-    /// Its virtual host.
+    /// The virtual host.
     #[arg(long, default_value = "/", value_name = "VHOST")]
     vhost: String,
 }
@@ -134,24 +134,24 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Some(Action::Sync { queue, wait }) => return sync(&client, queue, wait.map(|wait| wait.get())),
         Some(Action::Elect { queue, .. }) => {
             act(&client, queue, "elect")?;
-            output::say(&format!("the replica with most of {} is going to lead it", queue.queue))?;
+            output::say(&format!("the most up-to-date replica of {} will be elected leader", queue.queue))?;
         }
         Some(Action::Acknowledge { queue, vhost }) => {
             acknowledge(&client, queue.as_deref(), vhost.as_deref().or(args.vhost.as_deref()))?;
         }
         Some(Action::CancelSync { queue }) => {
             act(&client, queue, "cancel_sync")?;
-            output::say(&format!("no copy of {} is made any more", queue.queue))?;
+            output::say(&format!("synchronization of {} is cancelled", queue.queue))?;
         }
         Some(Action::Redrive { queue, to, count }) => return redrive(&client, queue, to.clone(), *count),
         Some(Action::Purge { queue }) => {
             client.delete::<()>(&format!("{}/contents", queue.path()), &[])?;
-            output::say(&format!("the ready messages of {} are deleted", queue.queue))?;
+            output::say(&format!("{} is purged", queue.queue))?;
         }
         Some(Action::Delete { queue, if_empty, if_unused }) => {
             let [empty, unused] = [if_empty, if_unused].map(|only| if *only { "true" } else { "false" });
             client.delete::<()>(&queue.path(), &[("if-empty", empty), ("if-unused", unused)])?;
-            output::say(&format!("{} is deleted with its messages", queue.queue))?;
+            output::say(&format!("{} and its messages are deleted", queue.queue))?;
         }
         None => {
             let mut query = Vec::new();
@@ -193,7 +193,7 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
         for (backup, lag) in queue.trailing.iter().filter(|(_, lag)| lag.messages > 0) {
             let LagRow { messages, bytes, seconds, .. } = lag;
             let size = output::bytes(*bytes);
-            let text = format!("{backup} trails by {messages} messages, {size}, {seconds:.3} s");
+            let text = format!("{backup} lags by {}, {size}, {seconds:.3} s", plural(messages, "message"));
             output::say(&format!("{} in {}: {text}", queue.name, queue.vhost))?;
         }
         for unclean in queue.unclean_before.iter().chain(&queue.unclean) {
@@ -223,12 +223,12 @@ fn redrive(client: &Client, queue: &Named, to: Option<String>, count: Option<u64
     };
     let is_done = done.left.is_empty() && done.more == 0;
     output::show(done, |done| {
-        output::say(&format!("{} messages are moved", done.moved))?;
+        output::say(&format!("moved {}", plural(done.moved, "message")))?;
         for (why, messages) in &done.left {
-            output::say(&format!("{messages} stay: {why}"))?;
+            output::say(&format!("{messages} not moved: {why}"))?;
         }
         if done.more > 0 {
-            output::say(&format!("{} more were not looked at", done.more))?;
+            output::say(&format!("{} more not examined", done.more))?;
         }
         Ok(())
     })?;
@@ -243,7 +243,7 @@ fn acknowledge(client: &Client, queue: Option<&str>, vhost: Option<&str>) -> Res
     for QueueRow { name, vhost, .. } in &queues {
         act(client, &Named { queue: name.clone(), vhost: vhost.clone() }, "acknowledge")?;
     }
-    output::say(&format!("the takeovers of {} queues are acknowledged", queues.len()))
+    output::say(&format!("acknowledged unclean takeovers of {}", plural(queues.len(), "queue")))
 }
 
 /// The mirrors of a queue that are catching up, and how far they are.
@@ -257,7 +257,7 @@ fn lagging(client: &Client, queue: &Named) -> Result<Vec<String>, CliError> {
 fn sync(client: &Client, queue: &Named, wait: Option<Duration>) -> Result<ExitCode, CliError> {
     act(client, queue, "sync")?;
     let Some(wait) = wait else {
-        output::say(&format!("copies of {} are being made; `warren queues` shows how far they are", queue.queue))?;
+        output::say(&format!("{} is synchronizing; `warren queues` shows the progress", queue.queue))?;
         return Ok(ExitCode::SUCCESS);
     };
     let deadline = Instant::now() + wait;
@@ -281,10 +281,10 @@ fn rebalance(client: &Client, vhost: Option<&String>, dry_run: bool, timeout: Du
     let moves: Vec<MoveRow> = if dry_run { client.get(&path, &[])? } else { client.post(&path, &())? };
     output::show(&moves, |moves| {
         if moves.is_empty() {
-            return output::say("leaders are as they should be");
+            return output::say("leaders are already balanced");
         }
         let cells = |step: &MoveRow| [step.vhost.clone(), step.queue.clone(), step.from.clone(), step.to.clone()];
-        output::table(["vhost", "queue", "leader", "next leader"], moves.iter().map(cells))
+        output::table(["vhost", "queue", "leader", "new leader"], moves.iter().map(cells))
     })?;
     if dry_run || moves.is_empty() {
         return Ok(ExitCode::SUCCESS);
@@ -299,7 +299,7 @@ fn rebalance(client: &Client, vhost: Option<&String>, dry_run: bool, timeout: Du
         };
         let left = moves.iter().filter(elsewhere).count();
         if left == 0 || Instant::now() >= deadline {
-            output::say(&format!("{} of {} queues have moved", moves.len() - left, moves.len()))?;
+            output::say(&format!("moved {} of {}", moves.len() - left, plural(moves.len(), "queue")))?;
             return Ok(if left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         std::thread::sleep(GLANCE);

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use warren_membership::catalog::alone::{Copy, Kept};
+use warren_replication::plural;
 
 use super::server::Settings;
 use super::{CliError, output};
@@ -15,7 +16,7 @@ const NAMED: usize = 10;
 pub(super) struct Args {
     #[command(flatten)]
     settings: Settings,
-    /// Do it. Without this it is only said what would be.
+    /// Perform the recovery. Without this flag, the command only shows what it would do.
     #[arg(long)]
     yes: bool,
 }
@@ -28,33 +29,33 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let recovery = warren_membership::recovery(database).map_err(|error| failed(error.to_string()))?;
     let name = &config.node.name;
     output::say(&format!(
-        "{name} goes on as a cluster of its own, with the {} queues that it knows.",
-        recovery.queues.len()
+        "{name} will continue as a single-node cluster with {}.",
+        plural(recovery.queues.len(), "queue")
     ))?;
     for (copy, says) in [
-        (Copy::InSync, "were in sync when it last heard of the other nodes, and lack what came after that"),
-        (Copy::Behind, "were behind, and may lack much"),
-        (Copy::Nothing, "have no copy here, and will be empty"),
+        (Copy::InSync, "In sync at the last contact with the other nodes; later messages are missing"),
+        (Copy::Behind, "Out of sync; many messages may be missing"),
+        (Copy::Nothing, "No replica on this node; will be empty"),
     ] {
         let of: Vec<&Kept> = recovery.queues.iter().filter(|queue| queue.copy == copy).collect();
         if !of.is_empty() {
-            output::say(&format!("{} of them {says}: {}", of.len(), names(&of)))?;
+            output::say(&format!("{says} ({}): {}", plural(of.len(), "queue"), names(&of)))?;
         }
     }
     if !recovery.others.is_empty() {
         output::say(&format!(
-            "{} can join it with empty data folders. What they still have is not taken in: if one of them has more than \
-             {name}, recover that one instead.",
+            "{} can rejoin after their data is deleted. That data is not merged: if another node has newer \
+             data than {name}, recover that node instead.",
             recovery.others.join(" and ")
         ))?;
     }
     if !args.yes {
-        output::say("Nothing is changed yet. Stop all nodes, then run this again with --yes.")?;
+        output::say("Nothing has been changed. Stop all nodes, then run this command again with --yes.")?;
         return Ok(ExitCode::SUCCESS);
     }
     let address = config.membership.advertise.unwrap_or_else(|| config.membership.listen.to_string());
     recovery.carry_out(&address).map_err(|error| failed(error.to_string()))?;
-    output::say(&format!("Done. Start {name}; `warren queues` tells what may be missing."))?;
+    output::say(&format!("Done. Start {name}; `warren queues` reports what may be missing."))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 
+use warren_replication::plural;
+
 use super::backup::{bar, moment};
 use super::client::{Client, Target};
 use super::{CliError, output};
@@ -14,24 +16,24 @@ use crate::backup::{Back, Restore, Scope, Source};
 /// says what is missing. Interrupted, it can be run again: nothing comes back twice.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// What `warren backup` has written: a folder or a file.
+    /// A directory or .tar file written by `warren backup`.
     from: PathBuf,
-    /// Only what is in this virtual host.
+    /// Restore this virtual host only.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
-    /// Only this queue, of vhost / unless --vhost says another one.
+    /// Restore this queue only. Its virtual host is / unless --vhost is given.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
-    /// Read and check all files, say what is in them, and change nothing.
+    /// Verify the backup and show its contents without restoring it.
     #[arg(long, conflicts_with_all = ["again", "messages_only"])]
     check: bool,
-    /// Make no queues, users, policies, shovels or anything else.
+    /// Restore messages only, without queues, users, policies or other definitions.
     #[arg(long)]
     messages_only: bool,
-    /// Bring back messages that had come back before, too.
+    /// Also restore messages that an earlier run has already restored.
     #[arg(long)]
     again: bool,
-    /// Queues that are filled at a time.
+    /// Number of queues to restore in parallel.
     #[arg(long, value_name = "COUNT", default_value_t = 8)]
     jobs: usize,
     #[command(flatten)]
@@ -52,7 +54,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
     manifest.queues.retain(|queue| scope.has(&queue.vhost, &queue.name));
     if scope.queue.is_some() && manifest.queues.is_empty() {
-        return Err(CliError::Failed(format!("{} does not have {scope}", args.from.display())));
+        return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
     }
     let client = (!args.check).then(|| Client::new(&args.target));
     let number = if args.again { rand::random() } else { manifest.number };
@@ -73,13 +75,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 }
 
 fn tell(args: &Args, done: &[Back]) -> Result<(), CliError> {
-    let header = ["vhost", "queue", "in the backup", "came back", "had before", "lacks what came after"];
+    let header = ["vhost", "queue", "in the backup", "restored", "already restored", "backup ends at"];
     // Queues that were never used say nothing.
     let used = done.iter().filter(|back| back.next > 0 || back.says().is_some());
     let rows = used.map(|back| {
         let Back { vhost, name, messages, restored, known, next, time, .. } = back;
         // Numbers count from 0.
-        let last = next.checked_sub(1).map_or_else(|| "the beginning".to_owned(), |last| format!("number {last}"));
+        let last = next.checked_sub(1).map_or_else(|| "the beginning".to_owned(), |last| format!("offset {last}"));
         let behind = format!("{last}, {}", moment(*time));
         [vhost.clone(), name.clone(), messages.to_string(), restored.to_string(), known.to_string(), behind]
     });
@@ -92,10 +94,13 @@ fn tell(args: &Args, done: &[Back]) -> Result<(), CliError> {
     let sum = |of: fn(&Back) -> u64| done.iter().map(of).sum::<u64>();
     let all = sum(|back| back.messages);
     output::say(&match args.check {
-        true => format!("{} has {all} messages of {} queues", args.from.display(), done.len()),
+        true => {
+            format!("{} contains {} in {}", args.from.display(), plural(all, "message"), plural(done.len(), "queue"))
+        }
         false => format!(
-            "{} of {all} messages came back, {} had come back before",
+            "restored {} of {}; {} already restored",
             sum(|back| back.restored),
+            plural(all, "message"),
             sum(|back| back.known)
         ),
     })

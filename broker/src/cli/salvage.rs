@@ -14,7 +14,7 @@ use super::{CliError, output};
 /// Which file.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A file in the folder `aside` of a node's data folder.
+    /// A file in the `aside` subdirectory of a node's data directory.
     file: PathBuf,
 }
 

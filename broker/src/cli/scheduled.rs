@@ -23,31 +23,31 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show what waits, the next first.
+    /// List scheduled messages, earliest first.
     List {
         #[command(flatten)]
         exchange: Exchange,
-        /// So many messages at most.
+        /// Maximum number of messages to list.
         #[arg(long, default_value_t = 100, value_name = "N")]
         count: usize,
     },
-    /// Cancel a message: it is never delivered.
+    /// Cancel a scheduled message, so that it is never delivered.
     Cancel {
         #[command(flatten)]
         exchange: Exchange,
-        /// Its `message-id`. If several have it, all of them are meant.
+        /// The `message-id`. All messages with this ID are affected.
         id: String,
     },
-    /// Give a message another time.
+    /// Reschedule a message.
     Move {
         #[command(flatten)]
         exchange: Exchange,
-        /// Its `message-id`. If several have it, all of them are meant.
+        /// The `message-id`. All messages with this ID are affected.
         id: String,
-        /// How long from now, such as `30s` or `2h`.
+        /// The new delay from now, such as `30s` or `2h`.
         #[arg(long, value_name = "TIME", required_unless_present = "at", conflicts_with = "at")]
         delay: Option<Period>,
-        /// When, as RFC 3339 writes it: `2030-01-31T08:00:00Z`.
+        /// The new delivery time in RFC 3339 format, such as `2030-01-31T08:00:00Z`.
         #[arg(long, value_name = "TIME")]
         at: Option<String>,
     },
@@ -58,7 +58,7 @@ enum Action {
 struct Exchange {
     /// The exchange's name.
     exchange: String,
-    /// Its virtual host.
+    /// The virtual host.
     #[arg(long, default_value = "/", value_name = "VHOST")]
     vhost: String,
     #[command(flatten)]
@@ -84,7 +84,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             let delay = delay.map(|delay| delay.micros() / 1_000);
             let path = format!("{}/{}", exchange.path(), encode(id));
             Client::new(&exchange.target).put::<()>(&path, &Rescheduling { delay, at })?;
-            output::say(&format!("{id} has its new time"))?;
+            output::say(&format!("{id} is rescheduled"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -94,7 +94,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 fn time(text: &str) -> Result<u64, CliError> {
     let time = DateTime::parse_from_rfc3339(text);
     let time = time.ok().and_then(|time| u64::try_from(time.timestamp_millis()).ok());
-    time.ok_or_else(|| CliError::Usage(format!("--at {text:?} is no time like 2030-01-31T08:00:00Z")))
+    time.ok_or_else(|| CliError::Usage(format!("invalid --at {text:?}: expected a time such as 2030-01-31T08:00:00Z")))
 }
 
 fn list(exchange: &Exchange, count: usize) -> Result<(), CliError> {
@@ -114,7 +114,7 @@ fn list(exchange: &Exchange, count: usize) -> Result<(), CliError> {
     output::show(all, |all| {
         output::table(["due", "id", "routing key", "size"], all.messages.iter().map(row))?;
         if all.next.is_some() {
-            output::say(&format!("and more: --count says how many to show, now {count}"))?;
+            output::say(&format!("showing the first {count}; use --count to see more"))?;
         }
         Ok(())
     })

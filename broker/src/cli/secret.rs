@@ -31,7 +31,7 @@ pub(super) fn ensure(file: &Path, beside: &Path) -> Result<(), CliError> {
 pub(super) fn write(file: &Path, secret: &str, beside: &Path) -> Result<(), CliError> {
     let mut made = match OpenOptions::new().write(true).create_new(true).mode(0o640).open(file) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return Err(CliError::Usage(format!("{} is there already: remove it first", file.display())));
+            return Err(CliError::Usage(format!("{} already exists: remove it first", file.display())));
         }
         made => made.map_err(CliError::file("write", file))?,
     };

@@ -24,10 +24,10 @@ pub(super) struct Args {
 /// Where a node's configuration comes from.
 #[derive(Debug, clap::Args)]
 pub(super) struct Settings {
-    /// The configuration file; without one the defaults stand.
+    /// The configuration file. Without it, the defaults apply.
     #[arg(long, env = "WARREN_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Override an option, such as amqp.listen=0.0.0.0:5672; may be repeated.
+    /// Override an option, such as amqp.listen=0.0.0.0:5672; repeatable.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     set: Vec<(String, String)>,
 }
@@ -61,9 +61,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         let stop = stop_signal().map_err(CliError::signals)?;
         match warren_node::run(config, log, stop).await {
             Err(error) if error.is_to_be_run_again() => {
-                tracing::warn!("the node starts again: {error}");
+                tracing::warn!("restarting the node: {error}");
                 tokio::time::sleep(BREATH).await;
-                Err(CliError::Node(format!("{error}; it cannot start again: {}", restart::in_place())))
+                Err(CliError::Node(format!("{error}; cannot restart: {}", restart::in_place())))
             }
             ended => ended.map_err(|error| CliError::Node(error.to_string())),
         }
@@ -84,8 +84,8 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     drop(signal(SignalKind::hangup())?);
     Ok(async move {
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("told to stop (SIGTERM)"),
-            _ = interrupt.recv() => tracing::info!("told to stop (SIGINT)"),
+            _ = terminate.recv() => tracing::info!("received SIGTERM, shutting down"),
+            _ = interrupt.recv() => tracing::info!("received SIGINT, shutting down"),
         }
     })
 }
@@ -96,7 +96,7 @@ struct PidFile(PathBuf);
 impl PidFile {
     fn write(path: PathBuf) -> Result<Self, CliError> {
         if let Some(folder) = path.parent().filter(|folder| *folder != Path::new("")) {
-            std::fs::create_dir_all(folder).map_err(CliError::file("make the folder", folder))?;
+            std::fs::create_dir_all(folder).map_err(CliError::file("create the directory", folder))?;
         }
         std::fs::write(&path, std::process::id().to_string()).map_err(CliError::file("write", &path))?;
         Ok(Self(path))

@@ -23,19 +23,19 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show all shovels that run: where, how fast, how far behind, what went wrong.
+    /// Show all shovels with their node, rate, lag and last error.
     #[command(visible_alias = "list")]
     Status {
         #[command(flatten)]
         target: Target,
     },
-    /// Make or change a shovel.
+    /// Create or update a shovel.
     Add(Box<Add>),
-    /// Take a shovel down; messages stay where they are.
+    /// Delete a shovel. Its queues keep their messages.
     Delete {
-        /// Its name.
+        /// The shovel's name.
         name: String,
-        /// Its virtual host.
+        /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
         #[command(flatten)]
@@ -46,50 +46,50 @@ enum Action {
 /// A shovel: what else RabbitMQ's parameters know is for `warren parameters set shovel`.
 #[derive(Debug, clap::Args)]
 struct Add {
-    /// Its name.
+    /// The shovel's name.
     name: String,
-    /// Its virtual host.
+    /// The virtual host.
     #[arg(long, default_value = "/")]
     vhost: String,
-    /// Where messages come from; again for another node of that broker. `amqp://` is the
-    /// shovel's own virtual host, `@FILE` a file with a URI.
+    /// The source URI; repeat it for further nodes of the same broker. `amqp://` is the shovel's own virtual host.
+    /// `@FILE` reads the URI from a file.
     #[arg(long, value_name = "URI", default_value = HERE, value_parser = text_or_file)]
     src_uri: Vec<String>,
-    /// Consume this queue.
+    /// Consume from this queue.
     #[arg(long, value_name = "QUEUE", conflicts_with = "src_exchange", required_unless_present = "src_exchange")]
     src_queue: Option<String>,
-    /// Take what this exchange routes.
+    /// Consume from this exchange.
     #[arg(long, value_name = "EXCHANGE")]
     src_exchange: Option<String>,
-    /// By this binding key.
+    /// The binding key for --src-exchange.
     #[arg(long, value_name = "KEY", requires = "src_exchange")]
     src_exchange_key: Option<String>,
-    /// Where messages go; again for another node of that broker. `amqp://` is the
-    /// shovel's own virtual host, `@FILE` a file with a URI.
+    /// The destination URI; repeat it for further nodes of the same broker. `amqp://` is the shovel's own virtual
+    /// host. `@FILE` reads the URI from a file.
     #[arg(long, value_name = "URI", default_value = HERE, value_parser = text_or_file)]
     dest_uri: Vec<String>,
     /// Publish to this queue.
     #[arg(long, value_name = "QUEUE", conflicts_with = "dest_exchange")]
     dest_queue: Option<String>,
-    /// Publish to this exchange; without either, as the message came.
+    /// Publish to this exchange. Without a destination queue or exchange, each message keeps its original exchange.
     #[arg(long, value_name = "EXCHANGE")]
     dest_exchange: Option<String>,
-    /// With this routing key, rather than the message's own.
+    /// Publish with this routing key instead of the original one.
     #[arg(long, value_name = "KEY")]
     dest_exchange_key: Option<String>,
-    /// When the source may forget a message: on-confirm, on-publish or no-ack.
+    /// When to acknowledge messages at the source: on-confirm, on-publish or no-ack.
     #[arg(long, value_name = "MODE")]
     ack_mode: Option<String>,
-    /// Unacknowledged messages at most.
+    /// Maximum unacknowledged messages.
     #[arg(long, value_name = "COUNT")]
     prefetch: Option<u16>,
-    /// Seconds before it connects again; 0: never.
+    /// Delay before reconnecting, in seconds; 0 disables reconnection.
     #[arg(long, value_name = "SECONDS")]
     reconnect_delay: Option<f64>,
-    /// Write on each message where it has been.
+    /// Add headers that record each message's source and destination.
     #[arg(long)]
     add_forward_headers: bool,
-    /// Remove the shovel after so many messages, or after `queue-length`.
+    /// Delete the shovel after this many messages; `queue-length` means the initial length of the source queue.
     #[arg(long, value_name = "WHEN")]
     delete_after: Option<String>,
     #[command(flatten)]
@@ -135,7 +135,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
         Action::Add(add) => {
             parameters::set(&add.target, SHOVEL, &add.vhost, &add.name, &add.definition())?;
-            output::say(&format!("shovel {} is set; `warren shovel status` shows it at work", add.name))?;
+            output::say(&format!("shovel {} is set; `warren shovel status` shows its state", add.name))?;
         }
         Action::Delete { name, vhost, target } => {
             parameters::delete(target, SHOVEL, vhost, name)?;
@@ -157,14 +157,14 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
         "moved",
         "rate/s",
         "lag",
-        "on the way",
+        "in flight",
         "failures",
         "last error",
     ];
     let rows = rows.into_iter().map(|row| {
         let end = |prefix: &str| {
             let part = |key: &str| row.ends.get(&format!("{prefix}_{key}")).cloned();
-            let what = part("queue").or_else(|| part("exchange")).unwrap_or_else(|| "as it came".to_owned());
+            let what = part("queue").or_else(|| part("exchange")).unwrap_or_else(|| "original exchange".to_owned());
             format!("{what} at {}", part("uri").unwrap_or_default())
         };
         let (from, to) = (end("src"), end("dest"));

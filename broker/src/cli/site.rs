@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_management::model::SitesView;
+use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};
 use super::{CliError, output};
@@ -14,23 +15,23 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Name this site and the others.
+    /// List this site and the other sites.
     List,
-    /// Show the links with every other site: state, lag, rates, what went wrong.
+    /// Show the links to the other sites with their state, lag, rate and last error.
     Status,
-    /// Turn this site's clients away, naming the other sites; what waits for those
-    /// goes on moving, and then the site is drained.
+    /// Reject clients at this site and refer them to the other sites. Pending messages are still forwarded; the
+    /// site is drained when none are left.
     Drain,
-    /// Take clients again.
+    /// Accept clients again.
     Undrain,
-    /// Give another site up for lost, for good: what it was given of shared queues
-    /// and has not acknowledged is for consumers here again. If it is not lost, or
-    /// comes back with its disks, what it had taken is handed out twice.
+    /// Declare another site permanently lost. Its unacknowledged messages from shared queues become available to
+    /// local consumers. If that site is still running, or returns with its data, those messages are delivered
+    /// twice.
     Reclaim {
         /// The site.
         site: String,
     },
-    /// Take the links of a site again that was given up for lost.
+    /// Accept links again from a site that was declared lost.
     Admit {
         /// The site.
         site: String,
@@ -49,17 +50,18 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::Drain => {
             client.put::<()>(DRAIN, &())?;
             output::say(
-                "clients are turned away; `warren site status` says when nothing waits for other sites any more",
+                "clients are now rejected; `warren site status` shows when all pending messages have been \
+                 forwarded",
             )?;
         }
         Action::Undrain => {
             client.delete::<()>(DRAIN, &[])?;
-            output::say("clients are taken again")?;
+            output::say("clients are accepted again")?;
         }
         Action::Reclaim { site } => reclaim(&client, site)?,
         Action::Admit { site } => {
             client.delete::<()>(&lost(site), &[])?;
-            output::say(&format!("links of site '{site}' are taken again"))?;
+            output::say(&format!("links from site '{site}' are accepted again"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -73,7 +75,9 @@ fn reclaim(client: &Client, site: &str) -> Result<(), CliError> {
     let view: SitesView = client.get(SITES, &[])?;
     let theirs: Vec<_> = view.sites.iter().filter(|row| row.site == site).collect();
     if theirs.is_empty() {
-        return Err(CliError::Failed(format!("no policy names a site '{site}', and it has nothing of a queue here")));
+        return Err(CliError::Failed(format!(
+            "unknown site '{site}': no policy names it, and it holds no messages of a local queue"
+        )));
     }
     let outbound = theirs.iter().flat_map(|row| &row.outbound).filter(|out| out.scope == "queue");
     let (consigned, linked) = outbound.fold((0, false), |(sum, linked), out| (sum + out.lag, linked || out.connected));
@@ -82,16 +86,17 @@ fn reclaim(client: &Client, site: &str) -> Result<(), CliError> {
     }
     client.put::<()>(&lost(site), &())?;
     output::say(&format!(
-        "{consigned} messages that site '{site}' was given are for consumers here again; what it has taken of them \
-         nonetheless is handed out twice. Its links are refused until `warren site admit {site}`"
+        "reclaimed {} from site '{site}'; any that the site has already received may be delivered twice. Its \
+         links are rejected until you run `warren site admit {site}`",
+        plural(consigned, "message")
     ))
 }
 
 fn list(view: SitesView) -> Result<(), CliError> {
-    let here = [view.site, "-".to_owned(), "-".to_owned(), format!("this one, {}", view.state)];
+    let here = [view.site, "-".to_owned(), "-".to_owned(), format!("this site, {}", view.state)];
     let others = view.sites.into_iter().map(|site| {
         let linked = site.inbound.iter().filter(|link| link.state == "running").count();
-        let state = format!("{linked} of {} links run", site.inbound.len());
+        let state = format!("{linked} of {} running", plural(site.inbound.len(), "link"));
         [site.site, site.vhost, site.hosts.join(", "), state]
     });
     output::table(["site", "vhost", "hosts", "state"], std::iter::once(here).chain(others))
@@ -100,13 +105,13 @@ fn list(view: SitesView) -> Result<(), CliError> {
 fn status(view: SitesView) -> Result<(), CliError> {
     output::say(&format!("site {} is {}", view.site, view.state))?;
     if view.shared > 0 {
-        output::say(&format!("{} messages are in queues that it shares", view.shared))?;
+        output::say(&format!("{} in shared queues", plural(view.shared, "message")))?;
     }
     for lost in &view.lost {
-        output::say(&format!("site {lost} is given up for lost"))?;
+        output::say(&format!("site {lost} is declared lost"))?;
     }
     let header =
-        ["site", "vhost", "what", "direction", "node", "state", "moved", "rate/s", "lag", "failures", "last error"];
+        ["site", "vhost", "name", "direction", "node", "state", "moved", "rate/s", "lag", "failures", "last error"];
     let lag = |lag: Option<u64>| lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string());
     let mut rows = Vec::new();
     for site in view.sites {
@@ -116,7 +121,7 @@ fn status(view: SitesView) -> Result<(), CliError> {
                 site.site.clone(),
                 site.vhost.clone(),
                 link.name,
-                "from there".to_owned(),
+                "inbound".to_owned(),
                 link.node,
                 state,
                 link.moved.to_string(),
@@ -129,15 +134,15 @@ fn status(view: SitesView) -> Result<(), CliError> {
         for out in site.outbound {
             let state = match (out.state.as_str(), out.connected) {
                 ("running", true) => "linked".to_owned(),
-                ("running", false) if out.scope == "queue" => "consigned, waits for its link".to_owned(),
-                ("running", false) => "waits for its link".to_owned(),
+                ("running", false) if out.scope == "queue" => "assigned, waiting for link".to_owned(),
+                ("running", false) => "waiting for link".to_owned(),
                 (other, _) => other.to_owned(),
             };
             rows.push([
                 site.site.clone(),
                 site.vhost.clone(),
                 out.queue,
-                "to there".to_owned(),
+                "outbound".to_owned(),
                 "-".to_owned(),
                 state,
                 "-".to_owned(),

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use serde_json::json;
 use warren_config::Secret;
 use warren_management::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
+use warren_replication::plural;
 
 use super::client::{Ask, Client, secret_file};
 use super::{CliError, output};
@@ -17,39 +18,39 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Make this site the standby of another one. It turns clients away, and gets that site's users,
-    /// definitions and messages in place of its own.
+    /// Make this site the standby of another site. It rejects clients, and its users, definitions and messages are
+    /// replaced with those of the active site.
     Follow {
         /// The HTTP addresses of the active site's nodes.
         #[arg(required = true, value_name = "URL")]
         nodes: Vec<String>,
-        /// An administrator there, if not the user who asks here.
+        /// An administrator at the active site. [default: --username]
         #[arg(long, value_name = "NAME")]
         their_username: Option<String>,
-        /// A file with that user's password, if it is another one.
+        /// Read that user's password from a file. [default: the local password]
         #[arg(long, value_name = "FILE", value_parser = secret_file)]
         their_password_file: Option<Secret>,
-        /// A file on every node of both sites with the authorities of their certificates.
+        /// CA certificates (PEM) for both sites. The file must exist on every node of both sites.
         #[arg(long, value_name = "FILE")]
         their_authorities: Option<PathBuf>,
-        /// Delete the queues that are here, with their messages.
+        /// Delete the existing queues of this site and their messages.
         #[arg(long)]
         discard: bool,
-        /// Let each site keep its own policies, as sites of different sizes need.
+        /// Keep separate policies at each site, for example if the sites differ in size.
         #[arg(long)]
         own_policies: bool,
     },
-    /// Show this site's role, and by how many messages a standby is behind.
+    /// Show this site's role and the replication lag.
     Status,
-    /// Make this standby the active site, and the other one its standby. Nothing is lost.
+    /// Promote this standby to the active site without message loss. The other site becomes its standby.
     TakeOver {
-        /// Do not wait for the other site. What only it has is missing until it is back.
+        /// Do not wait for the other site. Messages that were not replicated are missing until it returns.
         #[arg(long)]
         force: bool,
     },
-    /// Have the site take over again that was active before this one.
+    /// Fail back to the previously active site.
     GiveBack,
-    /// Make this site a cluster of its own, with what it has. The other one stays as it is.
+    /// Stop following and make this site an independent cluster with its current data. The other site is unchanged.
     Detach,
 }
 
@@ -68,7 +69,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 authorities: their_authorities,
             };
             client.put::<()>(STANDBY, &Follow { access, discard, own_policies })?;
-            output::say("this site is a standby; log in as a user of the active site for `warren standby status`")?;
+            output::say(
+                "this site is now a standby; use the credentials of the active site for `warren standby status`",
+            )?;
         }
         Action::Status => {
             let view: StandbyView = client.get(STANDBY, &[])?;
@@ -83,27 +86,33 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             output::say(&match lag {
                 None => "this site is active, with all messages".to_owned(),
                 Some(lag) => format!(
-                    "this site is active; {}\nwhen the other site is back, it hands over what only it has, and follows",
+                    "this site is active; {}\nwhen the other site returns, it transfers its unreplicated \
+                     messages and becomes the standby",
                     behind(lag)
                 ),
             })?;
         }
         Action::GiveBack => {
             client.post::<()>("/api/standby/give-back", &())?;
-            output::say("the other site is active, with all messages; this one follows it")?;
+            output::say("the other site is active, with all messages; this site is its standby")?;
         }
         Action::Detach => {
             client.delete::<()>(STANDBY, &[])?;
-            output::say("this site is active, and on its own")?;
+            output::say("this site is active and independent")?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn behind(StandbyLag { messages, acknowledgements, unknown, age }: StandbyLag) -> String {
-    let rest = if unknown > 0 { format!(", and {unknown} queues could not be compared") } else { String::new() };
+    let rest =
+        if unknown > 0 { format!(", and {} could not be compared", plural(unknown, "queue")) } else { String::new() };
     let seconds = age as f64 / 1e3;
-    format!("{seconds:.1} s ago it was {messages} messages and {acknowledgements} acknowledgements behind{rest}")
+    format!(
+        "{seconds:.1} s ago it was {} and {} behind{rest}",
+        plural(messages, "message"),
+        plural(acknowledgements, "acknowledgement")
+    )
 }
 
 fn status(view: StandbyView) -> Result<(), CliError> {

@@ -11,9 +11,9 @@ use super::{CliError, output};
 /// Which message.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Its `message-id`.
+    /// The `message-id` of the message.
     message_id: String,
-    /// The virtual host that it was published in.
+    /// The virtual host that the message was published to.
     #[arg(long, value_name = "VHOST", default_value = "/")]
     vhost: String,
     #[command(flatten)]
@@ -28,14 +28,16 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let (silent, is_traced) = (found["silent"].clone(), found["traced"] == true);
     output::show(found, |_| {
         if is_known {
-            output::table(["time", "queue", "what", "who and where"], events.iter().map(line))?;
+            output::table(["time", "queue", "event", "details"], events.iter().map(line))?;
         } else if is_traced {
-            output::say("nothing is known of this message: it did not reach a traced queue, or that was long ago")?;
+            output::say(
+                "no trace of this message: it did not reach a traced queue, or its events have been discarded",
+            )?;
         } else {
-            output::say("no queue is traced here: `trace = true` in a policy has the way of its messages noted")?;
+            output::say("no queue is traced in this virtual host: set `trace = true` in a policy")?;
         }
         for node in silent.as_array().into_iter().flatten().filter_map(Value::as_str) {
-            output::say(&format!("something may be missing: {node}"))?;
+            output::say(&format!("the trace may be incomplete: {node}"))?;
         }
         Ok(())
     })?;
@@ -51,7 +53,7 @@ fn line(event: &Value) -> [String; 4] {
             format!("{} ({connection}, channel {}) at {}", text("user"), event["channel"], text("node"))
         }
         None if !nodes.is_empty() => format!("on {}", nodes.join(", ")),
-        None if event["channel"].is_number() => format!("a connection that has ended, at {}", text("node")),
+        None if event["channel"].is_number() => format!("a closed connection at {}", text("node")),
         None => text("reason"),
     };
     let again = if event["redelivered"] == true { " again" } else { "" };

@@ -16,7 +16,7 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Make a user.
+    /// Create a user.
     Add {
         /// The user's name.
         name: String,
@@ -34,15 +34,15 @@ pub(super) enum Action {
         #[command(flatten)]
         password: NewPassword,
     },
-    /// Give a user other tags instead of those it has; without any it has none.
+    /// Replace a user's tags. Without tags, removes all of them.
     Tags {
         /// The user's name.
         name: String,
-        /// Such as administrator, monitoring, policymaker, management.
+        /// Tags such as administrator, monitoring, policymaker or management.
         #[arg(value_delimiter = ',', value_name = "TAG")]
         tags: Vec<String>,
     },
-    /// Remove a user; its connections are closed.
+    /// Delete a user and close the user's connections.
     Delete {
         /// The user's name.
         name: String,
@@ -52,7 +52,7 @@ pub(super) enum Action {
         #[command(subcommand)]
         limit: Limit,
     },
-    /// Show all users, what they may do, and how much.
+    /// List users with their tags, permissions and limits.
     List,
 }
 
@@ -60,9 +60,9 @@ pub(super) enum Action {
 /// can see those.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct NewPassword {
-    /// The password. Without it the terminal asks for one; `-`, or no terminal, reads standard input.
+    /// The password. If omitted, it is prompted for; `-`, or the absence of a terminal, reads standard input.
     new_password: Option<Secret>,
-    /// A file with the password.
+    /// Read the password from a file.
     #[arg(long, value_name = "FILE", value_parser = secret_file, conflicts_with = "new_password")]
     new_password_file: Option<Secret>,
 }
@@ -75,8 +75,8 @@ impl NewPassword {
             None if stdin().is_terminal() => {
                 let ask = |prompt| rpassword::prompt_password(prompt).map_err(unreadable);
                 let first = ask("New password: ")?;
-                if ask("The same again: ")? != first {
-                    return Err(CliError::Usage("these are two different passwords".to_owned()));
+                if ask("Repeat the password: ")? != first {
+                    return Err(CliError::Usage("the passwords do not match".to_owned()));
                 }
                 Secret::of_input(first)
             }
@@ -88,7 +88,7 @@ impl NewPassword {
             Some("") => None,
             Some(password) => Some(password.into()),
         };
-        let empty = "the password is empty: anybody could log in. Is a variable not set?";
+        let empty = "the password is empty, which would let anyone log in. Is a shell variable unset?";
         password.ok_or_else(|| CliError::Usage(empty.to_owned()))
     }
 }
@@ -104,18 +104,20 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 create: true,
             };
             client.put::<()>(&path(name), &user)?;
-            output::say(&format!("user {name} is there; `warren permissions set {name}` lets it into a virtual host"))?;
+            output::say(&format!(
+                "user {name} is created; run `warren permissions set {name}` to grant access to a virtual host"
+            ))?;
         }
         Action::Password { name, password } => {
             let user = PutUser { password: Some(password.get()?), password_hash: None, tags: None, create: false };
             client.put::<()>(&path(name), &user)?;
-            output::say(&format!("user {name} has a new password"))?;
+            output::say(&format!("the password of user {name} is changed"))?;
         }
         Action::Tags { name, tags } => {
             let tags: Vec<String> = tags.iter().filter(|tag| !tag.is_empty()).cloned().collect();
             let user = PutUser { password: None, password_hash: None, tags: Some(tags.clone()), create: false };
             client.put::<()>(&path(name), &user)?;
-            output::say(&format!("user {name} has the tags {}", output::names(&tags)))?;
+            output::say(&format!("tags of user {name}: {}", output::names(&tags)))?;
         }
         Action::Delete { name } => {
             client.delete::<()>(&path(name), &[])?;

@@ -15,15 +15,14 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
-    /// Make a virtual host; done already if it is there.
+    /// Create a virtual host. Succeeds if it already exists.
     Add {
-        /// Its name.
+        /// The name of the virtual host.
         name: String,
     },
-    /// Remove a virtual host with all its queues and their messages; connections
-    /// to it are closed.
+    /// Delete a virtual host with its queues and messages, and close its connections.
     Delete {
-        /// Its name.
+        /// The name of the virtual host.
         name: String,
     },
     /// Limit a virtual host's connections (max-connections) and queues (max-queues).
@@ -31,15 +30,15 @@ pub(super) enum Action {
         #[command(subcommand)]
         limit: Limit,
     },
-    /// Copy all messages of a virtual host to its exchange amq.rabbitmq.trace, or no more.
+    /// Enable the firehose, which copies all messages of a virtual host to its amq.rabbitmq.trace exchange.
     Trace {
-        /// Its name.
+        /// The name of the virtual host.
         name: String,
-        /// End it.
+        /// Disable the firehose.
         #[arg(long)]
         off: bool,
     },
-    /// Show all virtual hosts.
+    /// List virtual hosts.
     List,
 }
 
@@ -48,7 +47,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     match &args.action {
         Action::Add { name } => {
             client.put::<()>(&path(name), &())?;
-            output::say(&format!("virtual host {name} is there; `warren permissions set` lets users in"))?;
+            output::say(&format!("virtual host {name} exists; run `warren permissions set` to grant users access"))?;
         }
         Action::Delete { name } => {
             client.delete::<()>(&path(name), &[])?;

@@ -28,10 +28,10 @@ const SLOW: Duration = Duration::from_millis(20);
 
 /// File systems that no data folder should be on, by the numbers that Linux gives them.
 const UNFIT: [(i64, &str); 4] = [
-    (0x0102_1994, "memory (tmpfs): nothing in it outlives the machine's next start"),
-    (0x6969, "another machine (NFS): its locks and syncs are not what the store counts on"),
-    (0xff53_4d42, "another machine (CIFS): its locks and syncs are not what the store counts on"),
-    (0xfe53_4d42, "another machine (SMB): its locks and syncs are not what the store counts on"),
+    (0x0102_1994, "tmpfs: its contents are lost on reboot"),
+    (0x6969, "NFS: its locking and fsync semantics are not safe for the store"),
+    (0xff53_4d42, "CIFS: its locking and fsync semantics are not safe for the store"),
+    (0xfe53_4d42, "SMB: its locking and fsync semantics are not safe for the store"),
 ];
 
 pub(super) fn look(config: &Config) -> Vec<Finding> {
@@ -47,8 +47,12 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
     let file = match tempfile::tempfile_in(folder) {
         Ok(file) => file,
         Err(error) => {
-            let says = format!("{} cannot be written: {error}", folder.display());
-            return vec![Finding::problem(DATA, says, "run this as the node's user; the folder has to be that user's")];
+            let says = format!("{} is not writable: {error}", folder.display());
+            return vec![Finding::problem(
+                DATA,
+                says,
+                "run this command as the node's user, who must own the directory",
+            )];
         }
     };
     vec![permissions(data, folder), space(config, folder), kind(folder), sync(file, folder)]
@@ -56,13 +60,13 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
 
 fn permissions(data: &Path, folder: &Path) -> Finding {
     if data != folder {
-        return Finding::ok(DATA, format!("{} will be made at the first start", data.display()));
+        return Finding::ok(DATA, format!("{} will be created at the first start", data.display()));
     }
     let mode = folder.metadata().map_or(0, |folder| folder.permissions().mode());
     match mode & 0o007 {
-        0 => Finding::ok(DATA, format!("{} is for the node's user", folder.display())),
+        0 => Finding::ok(DATA, format!("{} is not accessible to other users", folder.display())),
         _ => {
-            let says = format!("all users of this machine can look into {}, which has messages", folder.display());
+            let says = format!("{} contains messages and is accessible to all local users", folder.display());
             Finding::warning(DATA, says, format!("chmod o= {}", folder.display()))
         }
     }
@@ -71,7 +75,7 @@ fn permissions(data: &Path, folder: &Path) -> Finding {
 fn space(config: &Config, folder: &Path) -> Finding {
     let (free, limit) = (warren_node::free(folder).unwrap_or(u64::MAX), config.alarms.disk_free_limit.get());
     let says = format!("{} free; publishers are blocked below {}", bytes(free), bytes(limit));
-    let advice = "make room, or lower alarms.disk-free-limit";
+    let advice = "free up disk space, or lower alarms.disk-free-limit";
     match free {
         free if free < limit => Finding::problem(SPACE, says, advice),
         free if free / 2 < limit => Finding::warning(SPACE, says, advice),
@@ -83,10 +87,10 @@ fn kind(folder: &Path) -> Finding {
     let kind = rustix::fs::statfs(folder).map_or(0, |system| system.f_type);
     match UNFIT.iter().find(|(unfit, _)| *unfit == kind) {
         Some((_, what)) => {
-            let says = format!("{} is in {what}", folder.display());
-            Finding::problem(DISK, says, "set node.data to a folder on a disk of this machine")
+            let says = format!("{} is on {what}", folder.display());
+            Finding::problem(DISK, says, "set node.data to a directory on a local disk")
         }
-        None => Finding::ok(DISK, format!("{} is on a disk of this machine", folder.display())),
+        None => Finding::ok(DISK, format!("{} is on a local disk", folder.display())),
     }
 }
 
@@ -108,15 +112,15 @@ fn judge(took: &mut [Duration]) -> Finding {
     took.sort_unstable();
     let at = |share: usize| took.get(took.len() * share / 100).copied().unwrap_or_default();
     let (median, slowest) = (at(50), at(99));
-    let says = format!("a sync takes {median:.0?}, one in a hundred {slowest:.0?} or more");
+    let says = format!("fsync latency is {median:.0?} (median), {slowest:.0?} (p99)");
     if median < TOO_QUICK {
-        let says = format!("{says}: no disk is as quick, so syncs do not wait for it");
-        let advice = "after a power loss confirmed messages may be gone: look for a virtual disk whose host ignores \
-                      flushes (`cache=unsafe`), libeatmydata, or a file system without barriers";
+        let says = format!("{says}: too fast for a disk, so fsync does not reach it");
+        let advice = "confirmed messages may be lost in a power failure: check for a virtual disk that ignores flushes \
+         (`cache=unsafe`), libeatmydata, or a file system without barriers";
         return Finding::problem(DISK, says, advice);
     }
     match median > SLOW {
-        true => Finding::warning(DISK, says, "every confirm waits for it: take a disk with a lower latency of writes"),
+        true => Finding::warning(DISK, says, "every confirm waits for an fsync: use a disk with lower write latency"),
         false => Finding::ok(DISK, says),
     }
 }
@@ -142,7 +146,7 @@ mod tests {
             let found = look(config);
             found.into_iter().find(|finding| finding.about == DATA).unwrap()
         };
-        assert!(about(&config).says.ends_with("will be made at the first start"));
+        assert!(about(&config).says.ends_with("will be created at the first start"));
         std::fs::create_dir_all(&config.node.data).unwrap();
         for (mode, grade) in [(0o755, Grade::Warning), (0o750, Grade::Ok)] {
             std::fs::set_permissions(&config.node.data, std::fs::Permissions::from_mode(mode)).unwrap();

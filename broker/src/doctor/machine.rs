@@ -3,6 +3,7 @@
 use procfs::process::{LimitValue, Process};
 use warren_broker::descriptors::{self, Shares};
 use warren_config::{Config, Share};
+use warren_replication::plural;
 
 use super::Finding;
 use crate::cli::bytes;
@@ -23,18 +24,20 @@ fn files(config: &Config, process: Option<i32>) -> Finding {
             LimitValue::Value(limit) => usize::try_from(limit).ok(),
             LimitValue::Unlimited => Some(usize::MAX),
         });
-    let who = if of_node.is_some() { "the node" } else { "a node that is started from here" };
+    let who = if of_node.is_some() { "the node" } else { "a node started from this shell" };
     room(who, of_node.unwrap_or_else(descriptors::limit), config.amqp.max_connections)
 }
 
 fn room(who: &str, limit: usize, wanted: usize) -> Finding {
     let room = Shares::of(limit.min(1 << 20)).clients;
-    let says = format!("{who} may open {limit}: room for {room} clients");
+    let says = format!("{who} may open {limit} files, enough for {}", plural(room, "connection"));
     if room >= wanted {
         return Finding::ok(FILES, says);
     }
-    let advice =
-        format!("for {wanted} (amqp.max-connections): LimitNOFILE={0} in its unit, or `ulimit -n {0}`", enough(wanted));
+    let advice = format!(
+        "for amqp.max-connections = {wanted}, set LimitNOFILE={0} in the systemd unit, or run `ulimit -n {0}`",
+        enough(wanted)
+    );
     Finding::warning(FILES, says, advice)
 }
 
@@ -50,16 +53,16 @@ fn enough(clients: usize) -> usize {
 fn memory(config: &Config, process: Option<i32>) -> Finding {
     let process = process.map_or_else(|| "self".to_owned(), |process| process.to_string());
     let Some(all) = warren_node::memory(&process) else {
-        return Finding::warning(MEMORY, "the system does not tell how much there is", "see that /proc can be read");
+        return Finding::warning(MEMORY, "cannot determine the available memory", "check that /proc is readable");
     };
     let limit = config.alarms.memory_high_watermark.of(all);
-    let says = format!("{} for the node; publishers are blocked when it uses {}", bytes(all), bytes(limit));
+    let says = format!("{} available; publishers are blocked when the node uses {}", bytes(all), bytes(limit));
     match config.alarms.memory_high_watermark {
         Share::Size(_) if limit >= all => {
-            let advice = "set alarms.memory-high-watermark to less: the system ends the node before that";
+            let advice = "lower alarms.memory-high-watermark: the node would be killed before reaching it";
             Finding::problem(MEMORY, says, advice)
         }
-        _ if limit < LITTLE => Finding::warning(MEMORY, says, "give it more, or raise alarms.memory-high-watermark"),
+        _ if limit < LITTLE => Finding::warning(MEMORY, says, "add memory, or raise alarms.memory-high-watermark"),
         _ => Finding::ok(MEMORY, says),
     }
 }
@@ -73,7 +76,10 @@ mod tests {
     fn few_files_are_told_with_how_many_are_enough() {
         assert_eq!(room("it", 65_536, 10_000).grade, Grade::Ok);
         let few = room("it", 1_024, 10_000);
-        assert_eq!((few.grade, few.says.as_str()), (Grade::Warning, "it may open 1024: room for 576 clients"));
+        assert_eq!(
+            (few.grade, few.says.as_str()),
+            (Grade::Warning, "it may open 1024 files, enough for 576 connections")
+        );
         assert!(few.advice.is_some_and(|advice| advice.contains("LimitNOFILE=16384 ")));
         assert!(Shares::of(enough(5_000)).clients >= 5_000);
     }

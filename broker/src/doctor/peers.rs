@@ -25,7 +25,7 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
         Some(file) => match Trust::read(file, config.cluster.admit_without_secret) {
             Ok(trust) => trust,
             Err(error) => {
-                let advice = "`warren secret` makes one; all nodes need the same file";
+                let advice = "generate a secret with `warren secret`; all nodes need the same file";
                 return vec![Finding::problem(PEERS, format!("cluster.secret-file: {error}"), advice)];
             }
         },
@@ -48,24 +48,24 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
     }
     if findings.is_empty() {
         let names = config.cluster.seeds.len();
-        findings.push(Finding::ok(NAMES, format!("all resolve ({names} in cluster.seeds)")));
+        findings.push(Finding::ok(NAMES, format!("all names resolve ({names} in cluster.seeds)")));
     }
     others.sort_unstable();
     others.dedup();
     if others.is_empty() {
-        findings.push(Finding::ok(PEERS, "cluster.seeds names no other node: this is a cluster of its own"));
+        findings.push(Finding::ok(PEERS, "cluster.seeds names no other node: this is a single-node cluster"));
         return findings;
     }
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => others.iter().for_each(|other| findings.extend(meet(config, &trust, *other, &runtime))),
-        Err(error) => findings.push(Finding::problem(PEERS, format!("not looked at: {error}"), "try again")),
+        Err(error) => findings.push(Finding::problem(PEERS, format!("not checked: {error}"), "try again")),
     }
     findings
 }
 
 fn resolve(option: &str, name: &str) -> Result<Vec<SocketAddr>, Finding> {
     let failed = |error: Error| {
-        let advice = "see `getent hosts` and /etc/resolv.conf, or write its address";
+        let advice = "check `getent hosts` and /etc/resolv.conf, or use an IP address";
         Finding::problem(NAMES, format!("{option}: {name} does not resolve: {error}"), advice)
     };
     Ok(name.to_socket_addrs().map_err(failed)?.collect())
@@ -84,13 +84,12 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     let Greeted { name, cluster, peer, ahead } = match runtime.block_on(greet(&at.to_string(), trust)) {
         Ok(Some(greeted)) => greeted,
         Ok(None) => {
-            let says =
-                format!("the node at {at} lets this one in; it runs an earlier version, which does not say more");
+            let says = format!("the node at {at} accepts this node; it runs an older version that reports no details");
             return vec![Finding::ok(PEERS, says)];
         }
         Err(why) => {
             let advice = "all nodes need the same cluster.secret-file, or none";
-            return vec![Finding::problem(PEERS, format!("the node at {at} does not let this one in: {why}"), advice)];
+            return vec![Finding::problem(PEERS, format!("the node at {at} rejects this node: {why}"), advice)];
         }
     };
     // Nodes write their own addresses so.
@@ -100,12 +99,11 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     });
     let met = match reached {
         _ if cluster != config.cluster.name => {
-            let says =
-                format!("{name} at {at} belongs to the cluster '{cluster}', and not to '{}'", config.cluster.name);
-            Finding::problem(PEERS, says, "set cluster.name, or take it out of cluster.seeds")
+            let says = format!("{name} at {at} belongs to cluster '{cluster}', not '{}'", config.cluster.name);
+            Finding::problem(PEERS, says, "correct cluster.name, or remove that node from cluster.seeds")
         }
         Err(finding) => finding,
-        Ok(()) => Finding::ok(PEERS, format!("{name} at {at} lets this node in")),
+        Ok(()) => Finding::ok(PEERS, format!("{name} at {at} accepts this node")),
     };
     vec![met, clock(&name, ahead)]
 }
@@ -114,26 +112,22 @@ fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
     match error.kind() {
         // Its machine answers.
         ErrorKind::ConnectionRefused => {
-            let says = format!("nobody listens at {at} ({option})");
-            Finding::warning(PEERS, says, "start that node, if it is not to come later")
+            let says = format!("connection refused at {at} ({option})");
+            Finding::warning(PEERS, says, "start that node, unless it is meant to join later")
         }
         _ => {
-            let says = format!("{at} ({option}) cannot be reached: {error}");
-            Finding::problem(
-                PEERS,
-                says,
-                "let this port through between the nodes, by TCP and for membership by UDP, too",
-            )
+            let says = format!("{at} ({option}) is unreachable: {error}");
+            Finding::problem(PEERS, says, "open this port between the nodes: TCP, and also UDP for membership")
         }
     }
 }
 
 fn clock(name: &str, ahead: i64) -> Finding {
     let (seconds, direction) = (ahead.unsigned_abs() as f64 / 1_000.0, if ahead > 0 { "ahead" } else { "behind" });
-    let says = format!("that of {name} is {seconds:.3} s {direction}");
+    let says = format!("the clock of {name} is {seconds:.3} s {direction}");
     match ahead.unsigned_abs() > APART {
         true => {
-            let advice = "keep time on all machines by NTP (chrony, systemd-timesyncd): messages expire by it";
+            let advice = "synchronize all clocks with NTP (chrony, systemd-timesyncd): message expiry depends on them";
             Finding::warning(CLOCK, says, advice)
         }
         false => Finding::ok(CLOCK, says),

@@ -9,6 +9,7 @@ use procfs::process::{FDTarget, all_processes};
 use warren_config::{Config, Secret};
 use warren_management::client::{Client, ClientError, Target};
 use warren_management::model::HealthView;
+use warren_replication::plural;
 
 use super::Finding;
 
@@ -48,25 +49,28 @@ pub(super) fn look(config: &Config) -> (Vec<Finding>, Option<i32>) {
                 }
                 let by = match &owner {
                     Some((process, name)) => format!("{name} (process {process})"),
-                    None => "a process that this user cannot see".to_owned(),
+                    None => "a process of another user".to_owned(),
                 };
-                let advice = format!("stop it, or set another {option}");
-                findings.push(Finding::problem(ABOUT, format!("{place} is taken by {by}"), advice));
+                let advice = format!("stop that process, or change {option}");
+                findings.push(Finding::problem(ABOUT, format!("{place} is in use by {by}"), advice));
             }
             Err(error) => {
                 let advice = match error.kind() {
                     ErrorKind::AddrNotAvailable => "this machine has no such address: see `ip address`",
-                    ErrorKind::PermissionDenied => "ports below 1024 are for root: take a higher one",
-                    _ => "take another address",
+                    ErrorKind::PermissionDenied => "ports below 1024 require root: use a higher port",
+                    _ => "use another address",
                 };
-                findings.push(Finding::problem(ABOUT, format!("{place} cannot be listened on: {error}"), advice));
+                findings.push(Finding::problem(ABOUT, format!("cannot listen on {place}: {error}"), advice));
             }
         }
     }
     if !own.is_empty() {
-        findings.push(Finding::ok(ABOUT, format!("{} runs, and has its {} ports", config.node.name, own.len())));
+        findings.push(Finding::ok(
+            ABOUT,
+            format!("{} is running and listens on its {}", config.node.name, plural(own.len(), "port")),
+        ));
     } else if findings.is_empty() {
-        findings.push(Finding::ok(ABOUT, format!("all {free} are free")));
+        findings.push(Finding::ok(ABOUT, format!("all {free} ports are free")));
     }
     (findings, own.into_iter().flatten().next())
 }
@@ -123,14 +127,14 @@ mod tests {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         (config.http.listen, config.peer.listen, config.membership.listen) = (any, any, any);
         config.amqp.listen = any;
-        assert_eq!(look(&config).0, [Finding::ok("ports", "all 4 are free")]);
+        assert_eq!(look(&config).0, [Finding::ok("ports", "all 4 ports are free")]);
         config.amqp.listen = address;
         // No machine has an address of this range, which is for documentation.
         config.peer.listen = SocketAddr::from(([192, 0, 2, 1], 7100));
         let (found, process) = look(&config);
         assert_eq!((found.len(), process), (2, None), "{found:?}");
         let expected = format!("(process {})", std::process::id());
-        assert!(found[0].says.starts_with(&format!("amqp.listen = {address} is taken by ")), "{found:?}");
+        assert!(found[0].says.starts_with(&format!("amqp.listen = {address} is in use by ")), "{found:?}");
         assert!(found[0].says.ends_with(&expected) && found[0].grade == Grade::Problem, "{found:?}");
         assert!(found[1].advice.as_ref().unwrap().contains("no such address"), "{found:?}");
     }

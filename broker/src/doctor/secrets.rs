@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use warren_amqp_server::tls;
 use warren_config::Config;
+use warren_replication::plural;
 use warren_tls::{Server, ServerFiles};
 
 use super::Finding;
@@ -25,10 +26,9 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
 fn secret(config: &Config) -> Option<Finding> {
     let Some(file) = &config.cluster.secret_file else {
         return Some(match config.is_reachable() {
-            false => Finding::ok(SECRET, "none is needed: only this machine reaches the ports between nodes"),
+            false => Finding::ok(SECRET, "not needed: the inter-node ports are only reachable from this machine"),
             true => {
-                let says =
-                    "there is none: whoever reaches peer.listen and membership.listen can be a node of the cluster";
+                let says = "not set: anyone who can reach peer.listen and membership.listen can join the cluster";
                 Finding::warning(SECRET, says, "set cluster.secret-file; `warren init` does it for a new node")
             }
         });
@@ -36,13 +36,12 @@ fn secret(config: &Config) -> Option<Finding> {
     let mode = file.metadata().ok()?.permissions().mode();
     Some(match mode & 0o007 {
         0 if config.cluster.admit_without_secret => {
-            let says = "nodes without it are let in, too (cluster.admit-without-secret)";
-            Finding::warning(SECRET, says, "take that away as soon as all nodes have the secret")
+            let says = "nodes without the secret are also accepted (cluster.admit-without-secret)";
+            Finding::warning(SECRET, says, "remove that option as soon as all nodes have the secret")
         }
-        0 => Finding::ok(SECRET, format!("{} is for the node's user", file.display())),
+        0 => Finding::ok(SECRET, format!("{} is not readable by other users", file.display())),
         _ => {
-            let says =
-                format!("all users of this machine can read {}, and so be a node of the cluster", file.display());
+            let says = format!("all local users can read {} and use it to join the cluster", file.display());
             Finding::problem(SECRET, says, format!("chmod o= {}", file.display()))
         }
     })
@@ -72,11 +71,13 @@ fn certificate(file: &Path, used: io::Result<()>) -> Finding {
 /// What there is to say of a certificate that ends after so long, or has ended.
 fn left(file: &Path, left: Option<Duration>) -> Finding {
     let file = file.display();
-    let advice = "renew it: the node takes the new file within seconds";
+    let advice = "renew it: the node reloads the file within seconds";
     match left.map(|left| left.as_secs() / DAY.as_secs()) {
-        None => Finding::problem(CERTIFICATE, format!("{file} has ended: clients refuse the node"), advice),
-        Some(days) if days <= SOON => Finding::warning(CERTIFICATE, format!("{file} ends in {days} days"), advice),
-        Some(days) => Finding::ok(CERTIFICATE, format!("{file} ends in {days} days")),
+        None => Finding::problem(CERTIFICATE, format!("{file} has expired: clients reject the node"), advice),
+        Some(days) if days <= SOON => {
+            Finding::warning(CERTIFICATE, format!("{file} expires in {}", plural(days, "day")), advice)
+        }
+        Some(days) => Finding::ok(CERTIFICATE, format!("{file} expires in {}", plural(days, "day"))),
     }
 }
 

@@ -197,7 +197,7 @@ impl Load {
         loop {
             self.check()?;
             if self.ended() {
-                return Err(DrillError::Cluster("a client of the drill gave up".to_owned()));
+                return Err(DrillError::Cluster("a drill client gave up".to_owned()));
             }
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {

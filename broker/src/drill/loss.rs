@@ -3,6 +3,7 @@
 //! (docs/REPLICATION.md §6.3).
 
 use warren_management::model::UncleanRow;
+use warren_replication::plural;
 
 use crate::load::Missing;
 
@@ -22,29 +23,32 @@ pub(super) struct Lost {
 pub(super) fn excuse(lost: &[Lost], takeovers: &[UncleanRow], size: usize, again: u64) -> Result<(), String> {
     let count: u64 = lost.iter().map(|lost| lost.missing.count).sum();
     if takeovers.is_empty() {
-        return Err(format!("{count} confirmed messages were not delivered"));
+        return Err(format!("{} not delivered", plural(count, "confirmed message")));
     }
     let bound = |nth: usize| {
         let each = takeovers.iter().map(|takeover| takeover.at_most.and_then(|most| most.get(nth).copied().flatten()));
         each.sum::<Option<u64>>()
     };
     if let Some(most) = bound(0).filter(|most| count > *most) {
-        return Err(format!("{count} confirmed messages are lost, and at most {most} were to be"));
+        return Err(format!("{} lost; the limit is {most}", plural(count, "confirmed message")));
     }
     let bytes = count.saturating_mul(size as u64);
     if let Some(most) = bound(1).filter(|most| bytes > *most) {
-        return Err(format!("{bytes} octets of confirmed messages are lost, and at most {most} were to be"));
+        return Err(format!("{bytes} bytes of confirmed messages lost; the limit is {most}"));
     }
     // The log has each publisher's messages in order. If nothing below `kept` is lost, all that is
     // there was sent before its publisher's first loss, or is a duplicate.
     let before: u64 = lost.iter().map(|lost| lost.missing.first.unwrap_or(lost.attempted)).sum();
     let kept = takeovers.iter().map(|takeover| takeover.kept_below).min().unwrap_or(0);
     if before + again < kept {
-        return Err(format!("messages are lost below offset {kept}, up to which all were said to be there"));
+        return Err(format!("messages were lost below offset {kept}, although the cluster reported no loss there"));
     }
     // A takeover loses only the end of a log.
     if lost.iter().any(|lost| lost.missing.runs > takeovers.len() as u64) {
-        return Err(format!("{count} confirmed messages are lost, and not from one on up to a takeover"));
+        return Err(format!(
+            "{} lost, and not as a contiguous range before a failover",
+            plural(count, "confirmed message")
+        ));
     }
     Ok(())
 }
@@ -78,11 +82,11 @@ mod tests {
     fn nothing_else_is() {
         let two = [lost(300, 40, 1), lost(290, 60, 1)];
         for (found, expected) in [
-            (excuse(&two, &[], 100, 0), "100 confirmed messages were not delivered"),
-            (told(&two, 590, Some([Some(99), None, None])), "at most 99 were"),
-            (told(&two, 590, Some([None, Some(9_999), None])), "10000 octets"),
+            (excuse(&two, &[], 100, 0), "100 confirmed messages not delivered"),
+            (told(&two, 590, Some([Some(99), None, None])), "the limit is 99"),
+            (told(&two, 590, Some([None, Some(9_999), None])), "10000 bytes"),
             (told(&two, 591, None), "below offset 591"),
-            (told(&[lost(300, 40, 2), lost(0, 0, 0)], 300, None), "not from one on"),
+            (told(&[lost(300, 40, 2), lost(0, 0, 0)], 300, None), "not as a contiguous range"),
         ] {
             assert!(found.as_ref().is_err_and(|why| why.contains(expected)), "{expected}: {found:?}");
         }

@@ -130,10 +130,10 @@ pub enum DrillError {
     #[error(transparent)]
     Load(#[from] LoadError),
     /// The drill's file is invalid.
-    #[error("not a drill: {0}")]
+    #[error("invalid drill: {0}")]
     Plan(String),
     /// A step needs a node that the queue does not have, such as a second mirror.
-    #[error("there is nobody to {0}")]
+    #[error("no node matches the step: {0}")]
     Nobody(String),
     /// A fault could not be injected or repaired, or the cluster did not answer.
     #[error("{0}")]
@@ -142,7 +142,7 @@ pub enum DrillError {
     #[error("interrupted")]
     Interrupted,
     /// Something that the drill needs, such as mirrors in sync, took too long.
-    #[error("{what} did not come about in {seconds} s")]
+    #[error("timed out after {seconds} s waiting for {what}")]
     Late {
         /// What the drill waited for.
         what: &'static str,

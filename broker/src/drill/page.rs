@@ -20,9 +20,9 @@ svg{background:#fafafa;border:1px solid #ddd}text{font:11px system-ui,sans-serif
 #[must_use]
 pub fn page(drills: &[Repeated]) -> String {
     let mut html = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Warren drills</title><style>{STYLE}</style>\
-         <h1>Drills</h1><table><tr><th>drill<th>outcome<th>runs<th>confirmed<th>lost<th>as allowed<th>duplicated<th>out of order\
-         <th>confirm gap, median / worst<th>redundant again"
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Warren drills</title>\
+         <style>{STYLE}</style><h1>Drills</h1><table><tr><th>drill<th>outcome<th>runs<th>confirmed<th>lost\
+         <th>allowed loss<th>duplicated<th>out of order<th>confirm gap, median / worst<th>time to sync"
     );
     for drill in drills {
         let outcome = match (&drill.skipped, drill.passed) {

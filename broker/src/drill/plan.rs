@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use warren_config::{Period, SourceError, SourceFile, list};
+use warren_replication::plural;
 
 use super::DrillError;
 
@@ -213,7 +214,7 @@ impl Plan {
         let source = source.map_err(|error| DrillError::Plan(error.to_string()))?;
         let plan: Self = source.extract().map_err(|problems| DrillError::Plan(list(&problems)))?;
         if plan.step.is_empty() {
-            return Err(DrillError::Plan(format!("{}: nothing happens in it", plan.name)));
+            return Err(DrillError::Plan(format!("{}: the drill has no steps", plan.name)));
         }
         Ok(plan)
     }
@@ -254,7 +255,7 @@ impl Roles {
             leader: "the leader".to_owned(),
             mirrors: vec!["the first mirror".to_owned(), "the second mirror".to_owned()],
             others: Vec::new(),
-            raft_leader: "the catalog's leader".to_owned(),
+            raft_leader: "the catalog leader".to_owned(),
         }
     }
 
@@ -356,32 +357,33 @@ impl Step {
             Self::Stop { nodes } => format!("stop {}", names(nodes)),
             Self::Start { nodes } => format!("start {}", names(nodes)),
             Self::Freeze { nodes } => format!("freeze {} (SIGSTOP)", names(nodes)),
-            Self::Thaw { nodes } => format!("thaw {} (SIGCONT)", names(nodes)),
-            Self::Wipe { nodes } => format!("give {} an empty disk", names(nodes)),
-            Self::Tear { nodes } => format!("cut the end off the write-ahead log of {}", names(nodes)),
+            Self::Thaw { nodes } => format!("resume {} (SIGCONT)", names(nodes)),
+            Self::Wipe { nodes } => format!("wipe the disk of {}", names(nodes)),
+            Self::Tear { nodes } => format!("truncate the write-ahead log of {}", names(nodes)),
             Self::Fill { nodes } => format!("fill the disk of {}", names(nodes)),
             Self::Free { nodes } => format!("free the disk of {}", names(nodes)),
-            Self::Cut { from, to, one_way: true } => format!("no packet from {} to {}", names(from), names(to)),
-            Self::Cut { from, to, .. } => format!("no packet between {} and {}", names(from), names(to)),
-            Self::Heal {} => "all packets arrive again".to_owned(),
+            Self::Cut { from, to, one_way: true } => format!("drop all packets from {} to {}", names(from), names(to)),
+            Self::Cut { from, to, .. } => format!("drop all packets between {} and {}", names(from), names(to)),
+            Self::Heal {} => "restore the network".to_owned(),
             Self::Flap { from, to, times, every } => {
                 format!(
-                    "{times} times: cut {} from {} for {} and heal for as long",
+                    "{}: partition {} from {} for {}, then heal for the same time",
+                    plural(times, "time"),
                     names(from),
                     names(to),
                     time(every)
                 )
             }
             Self::Slow { nodes, delay, loss_percent } => {
-                format!("delay packets to {} by {}, lose {loss_percent} %", names(nodes), time(delay))
+                format!("delay packets to {} by {} and drop {loss_percent}%", names(nodes), time(delay))
             }
-            Self::Lose { nodes, percent } => format!("lose {percent} % of the packets to {}", names(nodes)),
-            Self::Jump { nodes, seconds } => format!("set the clock of {} to {seconds:+} s", names(nodes)),
+            Self::Lose { nodes, percent } => format!("drop {percent}% of the packets to {}", names(nodes)),
+            Self::Jump { nodes, seconds } => format!("shift the clock of {} by {seconds:+} s", names(nodes)),
             Self::Drain { nodes } => format!("drain {}", names(nodes)),
             Self::Undrain { nodes } => format!("undrain {}", names(nodes)),
-            Self::Rebalance {} => "spread leaders evenly".to_owned(),
-            Self::Roll {} => "restart one node after the other".to_owned(),
-            Self::Publish { messages } => format!("publish {messages} messages"),
+            Self::Rebalance {} => "rebalance leaders".to_owned(),
+            Self::Roll {} => "restart the nodes one by one".to_owned(),
+            Self::Publish { messages } => format!("publish {}", plural(messages, "message")),
             Self::Wait { time: period } => format!("wait {}", time(period)),
             Self::InSync {} => "wait until all replicas are in sync".to_owned(),
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use warren_management::model::UncleanRow;
+use warren_replication::plural;
 
 use super::Watch;
 use super::load::{Done, HURT};
@@ -142,24 +143,27 @@ impl Report {
 
     pub(super) fn judge(&mut self, published: &[PublisherOutcome], patience: Duration, most_gap: Option<Duration>) {
         let mut failures = std::mem::take(&mut self.failures);
-        let mut none = |count: u64, what: &str| {
+        let mut none = |count: u64, noun: &str, what: &str| {
             if count > 0 {
-                failures.push(format!("{count} {what}"));
+                failures.push(format!("{} {what}", plural(count, noun)));
             }
         };
-        none(self.duplicated, "deliveries were duplicates though no client had lost its connection");
-        none(self.out_of_order, "messages were delivered out of order");
-        none(self.steady_connections_lost, "connections to nodes that nothing was done to were lost");
+        none(self.duplicated, "message", "duplicated although no client lost its connection");
+        none(self.out_of_order, "message", "delivered out of order");
+        none(self.steady_connections_lost, "connection", "lost on unaffected nodes");
         let unanswered = |publisher: &PublisherOutcome| {
             publisher.attempted.saturating_sub(publisher.confirmed.len() + publisher.refused)
         };
-        none(published.iter().map(unanswered).sum(), "messages were neither confirmed nor refused");
-        none(self.refused, "messages were refused");
+        none(published.iter().map(unanswered).sum(), "message", "neither confirmed nor rejected");
+        none(self.refused, "message", "rejected");
         if self.back_in_sync_ms.is_none() {
             failures.push(format!("not all replicas were in sync after {} s", patience.as_secs()));
         }
         if let Some(most) = most_gap.map(millis).filter(|most| *most < self.longest_confirm_gap_ms) {
-            failures.push(format!("{} ms passed without a confirm, more than {most} ms", self.longest_confirm_gap_ms));
+            failures.push(format!(
+                "the longest confirm gap was {} ms; the limit is {most} ms",
+                self.longest_confirm_gap_ms
+            ));
         }
         self.passed = failures.is_empty();
         self.failures = failures;
@@ -221,7 +225,7 @@ mod tests {
     #[test]
     fn a_confirmed_message_that_never_arrives_fails() {
         let report = judged(published(), &ALL[..5], |_| {});
-        assert_eq!(report.failures, ["1 confirmed messages were not delivered"]);
+        assert_eq!(report.failures, ["1 confirmed message not delivered"]);
     }
 
     #[test]
@@ -251,7 +255,7 @@ mod tests {
         let mut unanswered = published();
         unanswered[STEADY as usize].attempted = 4;
         let report = judged(unanswered, &ALL, |_| {});
-        assert_eq!(report.failures, ["1 messages were neither confirmed nor refused"]);
+        assert_eq!(report.failures, ["1 message neither confirmed nor rejected"]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use tokio::runtime::Runtime;
 use warren_amqp::Value;
 use warren_amqp::uri::Uri;
 use warren_management::model::{QueueRow, UncleanRow};
+use warren_replication::plural;
 
 use super::idle::{self, Idle};
 use super::load::{GLANCE, Load, Places};
@@ -78,20 +79,20 @@ impl Drill {
             arguments: vec![("x-expires".to_owned(), Value::I32(LEFT_BEHIND))],
         };
         let queue = topology.queue_of(0).to_string();
-        let uri = self.until("a node that takes clients", || door(cluster))?;
+        let uri = self.until("a node that accepts clients", || door(cluster))?;
         runtime.block_on(topology.declare(&uri))?;
         if self.plan.queues > 0 {
-            say(&format!("declaring {} further queues", self.plan.queues));
+            say(&format!("declaring {}", plural(self.plan.queues, "idle queue")));
         }
         let nodes: Vec<_> = cluster.nodes().into_iter().filter(|(name, _)| !cluster.only_votes(name)).collect();
         let uris: Vec<Uri> = nodes.iter().map(|(_, uri)| uri.clone()).collect();
         let idle = Idle::declare(&topology, self.plan.queues, &uris, runtime)?;
-        let (begun, roles) = self.until("a leader and mirrors in sync", || roles(cluster, &queue))?;
+        let (begun, roles) = self.until("a leader with in-sync mirrors", || roles(cluster, &queue))?;
         if let Some(step) = roles.idle(&self.plan.step) {
             runtime.block_on(topology.delete(&uri))?;
             return Err(DrillError::Nobody(step.say(&Roles::unknown())));
         }
-        let only_leader = self.until("a word of every node whether it takes clients", || {
+        let only_leader = self.until("every node to report whether it accepts clients", || {
             let takes = nodes.iter().map(|(name, _)| cluster.takes_clients(name));
             takes.collect::<Result<Vec<_>, _>>().ok().map(|takes| takes.contains(&false))
         })?;
@@ -151,7 +152,7 @@ impl Drill {
         report.takeovers = takeovers.into_values().collect();
         report.count(&done, self.plan.load.size);
         report.judge(&done.published, self.patience, self.most_gap);
-        let uri = self.until("a node that takes clients", || door(cluster))?;
+        let uri = self.until("a node that accepts clients", || door(cluster))?;
         runtime.block_on(topology.delete(&uri))?;
         Ok(report)
     }
@@ -201,7 +202,7 @@ pub(super) fn is_in_sync(row: &QueueRow) -> bool {
 impl<C: Cluster> Course<'_, C> {
     fn steps(&mut self) -> Result<(), DrillError> {
         let load = &self.load;
-        self.drill.until("a first delivery", || load.flows().then_some(()))?;
+        self.drill.until("the first delivery", || load.flows().then_some(()))?;
         let begun = load.shared.counts();
         self.load.pass(self.drill.plan.load.before.get())?;
         self.rates.before = self.load.shared.counts().confirmed_per_second(&begun);

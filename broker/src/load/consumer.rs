@@ -107,13 +107,13 @@ impl Consumer {
         let mut client = connect(self.places.uri()?).await?;
         let qos = basic::Qos { prefetch_count: self.plan.prefetch, ..Default::default() };
         let Method::BasicQosOk(_) = client.call(CHANNEL, &qos).await? else {
-            return Err(client.unexpected("answer to basic.qos").into());
+            return Err(client.unexpected("reply to basic.qos").into());
         };
         let (queue, no_ack) = (self.plan.queue.clone(), self.plan.no_ack);
         let start = self.plan.is_stream.then(|| FieldTable::from([("x-stream-offset", Value::from("first"))]));
         let consume = basic::Consume { queue, no_ack, arguments: start.unwrap_or_default(), ..Default::default() };
         let Method::BasicConsumeOk(_) = client.call(CHANNEL, &consume).await? else {
-            return Err(client.unexpected("answer to basic.consume").into());
+            return Err(client.unexpected("reply to basic.consume").into());
         };
         Ok(client)
     }

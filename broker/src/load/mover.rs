@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use warren_amqp::{Method, Payload, ShortStr, basic, confirm};
 use warren_connection::{CHANNEL, Client, ClientError, Turn, Uri};
+use warren_replication::plural;
 
 use super::{LoadError, connect};
 
@@ -67,12 +68,12 @@ impl Mover {
     pub async fn run(plan: &MoverPlan) -> Result<Moved, LoadError> {
         let mut target = connect(&plan.uri).await?;
         let Method::ConfirmSelectOk(_) = target.call(CHANNEL, &confirm::Select::default()).await? else {
-            return Err(target.unexpected("answer to confirm.select").into());
+            return Err(target.unexpected("reply to confirm.select").into());
         };
         let mut source = connect(&plan.uri).await?;
         let qos = basic::Qos { prefetch_count: plan.prefetch, ..Default::default() };
         let Method::BasicQosOk(_) = source.call(CHANNEL, &qos).await? else {
-            return Err(source.unexpected("answer to basic.qos").into());
+            return Err(source.unexpected("reply to basic.qos").into());
         };
         source.out.arguments(CHANNEL, &basic::Consume { queue: plan.from.clone(), nowait: true, ..Default::default() });
         let publish = basic::Publish { routing_key: plan.to.clone(), ..Default::default() };
@@ -93,7 +94,7 @@ impl Mover {
             }
             match tokio::time::timeout(plan.patience, mover.turn()).await {
                 Ok(turned) => turned?,
-                Err(_) => return Err(LoadError::Task(format!("nothing came after {moved} messages"))),
+                Err(_) => return Err(LoadError::Task(format!("timed out after {}", plural(moved, "message")))),
             }
             mover.take_deliveries(plan.messages)?;
             moved += mover.take_confirms()?;

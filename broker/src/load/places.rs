@@ -29,7 +29,7 @@ impl Places {
     /// The broker to connect to.
     pub(super) fn uri(&self) -> Result<&Uri, LoadError> {
         let uri = self.uris.get(self.next % self.uris.len().max(1));
-        uri.ok_or_else(|| LoadError::Task("a client has nowhere to connect to".to_owned()))
+        uri.ok_or_else(|| LoadError::Task("a client has no URI to connect to".to_owned()))
     }
 
     /// Notes that the connection was lost, so that the next broker is tried first.

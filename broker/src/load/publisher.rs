@@ -136,7 +136,7 @@ impl Publisher {
         let mut client = connect(self.places.uri()?).await?;
         if self.plan.window > 0 {
             let Method::ConfirmSelectOk(_) = client.call(CHANNEL, &confirm::Select::default()).await? else {
-                return Err(client.unexpected("answer to confirm.select").into());
+                return Err(client.unexpected("reply to confirm.select").into());
             };
         }
         Ok(client)

@@ -123,7 +123,7 @@ impl Workload {
     /// See [`LoadError`]; a lost connection ends the run.
     pub async fn run(&self, run: u32) -> Result<Report, LoadError> {
         let Some(uri) = self.uris.first() else {
-            return Err(LoadError::Task("nowhere to connect to".to_owned()));
+            return Err(LoadError::Task("no URI to connect to".to_owned()));
         };
         self.topology.declare(uri).await?;
         let run = Run {

@@ -52,7 +52,7 @@ impl Topology {
                 ..Default::default()
             };
             let Method::QueueDeclareOk(_) = client.call(CHANNEL, &declare).await? else {
-                return Err(client.unexpected("answer to queue.declare").into());
+                return Err(client.unexpected("reply to queue.declare").into());
             };
             // Streams cannot be purged. What earlier runs have left in them counts as foreign.
             if self.has_streams() {
@@ -60,7 +60,7 @@ impl Topology {
             }
             let purge = queue::Purge { queue, ..Default::default() };
             let Method::QueuePurgeOk(_) = client.call(CHANNEL, &purge).await? else {
-                return Err(client.unexpected("answer to queue.purge").into());
+                return Err(client.unexpected("reply to queue.purge").into());
             };
         }
         Ok(client.close().await?)
@@ -75,7 +75,7 @@ impl Topology {
         for number in 0..self.queues {
             let delete = queue::Delete { queue: self.name(number), ..Default::default() };
             let Method::QueueDeleteOk(_) = client.call(CHANNEL, &delete).await? else {
-                return Err(client.unexpected("answer to queue.delete").into());
+                return Err(client.unexpected("reply to queue.delete").into());
             };
         }
         Ok(client.close().await?)

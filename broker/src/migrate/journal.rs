@@ -62,7 +62,7 @@ impl Journal {
             Err(error) => return Err(failed(&error)),
         };
         if (memory.from.as_str(), memory.to.as_str()) != (from, to) {
-            let other = format!("is the journal of another migration, from {} to {}", memory.from, memory.to);
+            let other = format!("this journal belongs to another migration, from {} to {}", memory.from, memory.to);
             return Err(failed(&other));
         }
         Ok(Self { path: path.to_owned(), memory })

@@ -44,7 +44,7 @@ pub async fn lengths(uri: &Uri, queues: &[Name]) -> Result<BTreeMap<Name, u64>, 
                 lengths.insert((vhost.clone(), name.clone()), found.message_count.into());
                 connected = Some((vhost.clone(), client));
             }
-            Ok(_) => return Err(client.unexpected("answer to queue.declare").into()),
+            Ok(_) => return Err(client.unexpected("reply to queue.declare").into()),
             // A missing queue closes the channel, so the next queue gets a new connection.
             Err(ClientError::Closed { code: NOT_FOUND, .. }) => {}
             Err(error) => return Err(error.into()),

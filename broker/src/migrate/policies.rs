@@ -21,7 +21,7 @@ pub fn policy_file(definitions: &Definitions, problems: &mut Problems) -> String
                 text.push_str(&table);
             }
             Err(error) => {
-                problems.add(format!("policy {:?} of vhost {:?}: {error}", policy.name, policy.vhost));
+                problems.add(format!("policy {:?} in vhost {:?}: {error}", policy.name, policy.vhost));
                 table.lines().for_each(|line| text.push_str(&format!("# {line}\n")));
             }
         }

@@ -91,7 +91,7 @@ impl State {
 
     fn form(&mut self, cluster: &str) -> Result<Outcome, Refusal> {
         match &self.cluster {
-            Some(name) if name != cluster => Err(Refusal::Node(format!("the cluster has formed as '{name}' before"))),
+            Some(name) if name != cluster => Err(Refusal::Node(format!("the cluster has already formed as '{name}'"))),
             _ => {
                 self.cluster = Some(cluster.to_owned());
                 Ok(Outcome::Done)

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_policy::{Clients, FailBack, Group, PrimaryBackup};
+use warren_replication::plural;
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::State;
@@ -134,13 +135,13 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         let Some(settings) = self.policies.group(group) else {
-            return Err(Refusal::Policy(format!("'{}' is no primary-backup policy", group.policy)));
+            return Err(Refusal::Policy(format!("'{}' is not a primary-backup policy", group.policy)));
         };
         let Some(node) = self.nodes.get(&to).filter(|node| settings.nodes.contains(&node.name)) else {
-            return Err(Refusal::Policy(format!("node {to} is none of policy '{}'", group.policy)));
+            return Err(Refusal::Policy(format!("node {to} is not listed in policy '{}'", group.policy)));
         };
         if !live.contains(&node.process) {
-            return Err(Refusal::Stale(format!("node '{}' is not live", node.name)));
+            return Err(Refusal::Stale(format!("node '{}' is down", node.name)));
         }
         let (in_sync, all) = self.in_sync(group, &node.process);
         let trails = settings.max_lag.is_some() && self.close(group, &node.process) == (all, all);
@@ -156,8 +157,11 @@ impl State {
         }
         if in_sync < all {
             let manual = self.queues_of(group).any(|(_, queue)| queue.assignment.manual.is_some());
-            let hint = if manual { "; `warren queues sync` gives it the copies that it lacks" } else { "" };
-            return Err(Refusal::Stale(format!("node '{name}' is in sync in {in_sync} of {all} queues only{hint}")));
+            let hint = if manual { "; run `warren queues sync` to synchronize it" } else { "" };
+            return Err(Refusal::Stale(format!(
+                "node '{name}' is in sync for only {in_sync} of {}{hint}",
+                plural(all, "queue")
+            )));
         }
         if !node.is_willing() {
             return Err(Refusal::Policy(format!("node '{}' is drained", node.name)));

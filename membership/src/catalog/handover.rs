@@ -236,13 +236,13 @@ impl State {
     /// Drains a node or ends that, as an operator asked (§6.5).
     pub(super) fn drain(&mut self, node: NodeId, drained: bool, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let Some(known) = self.nodes.get_mut(&node) else {
-            return Err(Refusal::Node("no such node is known".into()));
+            return Err(Refusal::Node("no such node".into()));
         };
         if known.drained == drained {
             return Ok(Outcome::Done);
         }
         if self.version >= 5 && known.only_votes() {
-            return Err(Refusal::Node(format!("node '{}' only votes (node.votes-only)", known.name)));
+            return Err(Refusal::Node(format!("node '{}' is a witness (node.votes-only)", known.name)));
         }
         known.drained = drained;
         changes.push(Change::Drained(node));

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use warren_replication::plural;
 use warren_replication::types::{Assignment, Damage, Member, NodeId, Process, QueueId};
 
 use super::State;
@@ -88,8 +89,8 @@ impl State {
         let refuse = |why: String| Err(Refusal::Node(why));
         if self.retired.contains(&process.member()) {
             return refuse(format!(
-                "the data folder of node '{name}' was given up when the node was forgotten or came with another one; \
-                 empty it to join anew"
+                "the data directory of node '{name}' is obsolete: the node was deleted, or rejoined with \
+                 another directory; empty it to join again"
             ));
         }
         let known = self.nodes.get(&process.node);
@@ -103,7 +104,8 @@ impl State {
             }
             if same_disk && known.process.boot >= process.boot {
                 return Err(Refusal::OldDisk(format!(
-                    "boot {} of node '{name}' was seen before (the last one is {}): its data folder was copied or rolled back",
+                    "boot {} of node '{name}' was seen before (the latest is {}): its data directory was \
+                     copied or rolled back",
                     process.boot, known.process.boot
                 )));
             }
@@ -221,20 +223,20 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         let Some(known) = self.nodes.get(&node) else {
-            return Err(Refusal::Node("no such node is known".into()));
+            return Err(Refusal::Node("no such node".into()));
         };
         let (name, process) = (known.name.clone(), known.process);
         if live.contains(&process) {
-            return Err(Refusal::Node(format!("node '{name}' is alive: stop it before it is forgotten")));
+            return Err(Refusal::Node(format!("node '{name}' is running: stop it before deleting it")));
         }
         let hosted = self.index.hosted.get(&node).cloned().unwrap_or_default();
         let last: Vec<QueueId> = hosted.iter().copied().filter(|id| self.is_last_copy(*id, node)).collect();
         if let (Some(first), false) = (last.first(), force) {
             let example = self.queue(*first).map_or("", |queue| &queue.name);
             return Err(Refusal::Node(format!(
-                "node '{name}' has the last in-sync copy of {} queue(s), '{example}' among them; \
-                 start it until they are mirrored elsewhere, or give those queues up with force",
-                last.len()
+                "node '{name}' has the last in-sync replica of {}, including '{example}'; start the node \
+                 until they are mirrored elsewhere, or use force to delete those queues",
+                plural(last.len(), "queue")
             )));
         }
         self.nodes.remove(&node);

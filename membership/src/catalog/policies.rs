@@ -193,7 +193,7 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         if revision <= self.policies.revision {
             return Err(Refusal::Policy(format!(
-                "revision {revision} of the policies is not newer than the one in force, {}",
+                "policy revision {revision} is not newer than the current revision, {}",
                 self.policies.revision
             )));
         }

@@ -333,7 +333,7 @@ impl State {
         if !self.is_registered(&declare.owner.process) {
             // A late proposal of a process that has ended: nothing would ever delete its exclusive
             // queues.
-            return Err(Refusal::Stale("the declaring node has been restarted or forgotten".into()));
+            return Err(Refusal::Stale("the declaring node has been restarted or deleted".into()));
         }
         let id = self.last_queue.next();
         let plan = self.plan_of(&declare.vhost, &declare.name, declare.durable, declare.exclusive, &declare.arguments);

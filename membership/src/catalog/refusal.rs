@@ -124,7 +124,7 @@ pub enum Refusal {
         limit: u64,
     },
     /// No live node can hold a replica of the queue.
-    #[error("no node that policy names for {0} is alive")]
+    #[error("none of the nodes that the policy lists for {0} is running")]
     NoReplica(Resource),
     /// There is no such vhost.
     #[error("vhost {0} not found")]

@@ -137,7 +137,7 @@ impl State {
             return Some("the leader is always in sync".into());
         }
         if !isr.is_disjoint(trailing) {
-            return Some("whoever is in sync does not trail".into());
+            return Some("a replica cannot be both in sync and trailing".into());
         }
         let known = |member: &&Member| assignment.isr.contains(member) || assignment.trailing.contains(member);
         let stranger = isr.iter().chain(trailing).filter(|member| !known(member)).find(|member| {
@@ -146,7 +146,7 @@ impl State {
             let current = self.nodes.get(&member.node).is_some_and(stays);
             !current || !assignment.replicas.contains(&member.node)
         });
-        stranger.map(|member| format!("node {} is no replica, or has another disk now", member.node))
+        stranger.map(|member| format!("node {} is not a replica, or its disk was replaced", member.node))
     }
 
     /// Elects a leader for every queue that needs one, and removes dead processes from the in-sync
@@ -300,7 +300,7 @@ impl State {
             able && to.is_none_or(|to| to == *node)
         });
         if electable.is_empty() {
-            return Err(Refusal::Stale(format!("no other in-sync replica of queue {id} is live and willing")));
+            return Err(Refusal::Stale(format!("no other in-sync replica of queue {id} is available")));
         }
         self.elect_one(id, &electable, &BTreeSet::new(), released, changes);
         Ok(Outcome::Elected { led: 1, down: 0 })

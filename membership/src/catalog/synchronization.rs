@@ -55,7 +55,7 @@ impl State {
             return Ok(Outcome::Planned(u32::try_from(called.len()).unwrap_or(u32::MAX)));
         }
         if automatic {
-            let text = format!("{} synchronizes by itself: there is nothing to cancel", queue.resource());
+            let text = format!("{} synchronizes automatically: there is nothing to cancel", queue.resource());
             return Err(Refusal::Policy(text));
         }
         let before = queue.called.len();

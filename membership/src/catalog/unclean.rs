@@ -219,7 +219,7 @@ impl State {
         let queue = self.queues.get_mut(&id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
         let had_all = queue.witnesses.get(&epoch).is_some_and(|members| members.contains(&process.member()));
         if !had_all || !is_sound || queue.assignment.damaged.contains_key(process) {
-            return Err(Refusal::Stale(format!("nobody asks what queue {id} had")));
+            return Err(Refusal::Stale(format!("no loss report is pending for queue {id}")));
         }
         let mut told = queue.earlier_takeovers.iter_mut().chain(&mut queue.takeover);
         if let Some(takeover) = told.find(|takeover| takeover.epoch == epoch) {
@@ -262,7 +262,7 @@ impl State {
         let trails = assignment.trailing.contains(&process.member());
         let may = trails || (assignment.last_resort && assignment.replicas.contains(&process.node));
         if assignment.leader.is_some() || assignment.epoch != epoch || !self.is_registered(&process) || !may {
-            return Err(Refusal::Stale(format!("nobody is asked to lead queue {id} like that")));
+            return Err(Refusal::Stale(format!("no matching election is pending for queue {id}")));
         }
         self.amend(id, changes, |_, assignment| {
             assignment.offers.insert(process, end);

@@ -78,7 +78,7 @@ pub(crate) async fn report(core: Arc<Core>) {
         metrics.borrow_and_update();
         // If a report is lost, the next report or renewal makes up for it.
         if let Err(error) = timeout(core.config.timing.lease / 2, tell(&core, index)).await.unwrap_or(Ok(())) {
-            tracing::trace!(%error, "the leader was not told what is applied");
+            tracing::trace!(%error, "cannot report the applied index to the leader");
         }
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
@@ -117,6 +117,6 @@ pub(crate) async fn release(core: &Core) {
         Ok(())
     };
     if let Ok(Err(error)) = timeout(core.config.timing.lease, told).await {
-        tracing::debug!(%error, "the leader was not told that the lease is given up; it waits for its end");
+        tracing::debug!(%error, "cannot release the lease; the leader will wait for it to expire");
     }
 }

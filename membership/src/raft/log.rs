@@ -98,7 +98,7 @@ impl Log {
                 self.db().put_cf(family(self.db(), STATE)?, COMMITTED, value).map_err(|error| wrote(&error))
             });
             if let Some(Err(error)) = written {
-                tracing::warn!(%error, "cannot note how far the catalog is committed");
+                tracing::warn!(%error, "cannot store the catalog's commit index");
             }
             noted = last;
         }

@@ -249,7 +249,7 @@ async fn a_data_folder_of_another_cluster_is_refused() {
     other.nodes[0].seeds = vec![cluster.nodes[0].membership().address().to_string()];
     let error = other.restart(0).await.unwrap_err();
     assert!(matches!(error, MembershipError::OtherCluster { .. }), "{error}");
-    assert!(error.to_string().contains("this data folder belongs to cluster"));
+    assert!(error.to_string().contains("this data directory belongs to cluster"));
     assert_eq!(cluster.nodes[0].membership().nodes().len(), 1);
 }
 
@@ -265,7 +265,7 @@ async fn calls_of_another_cluster_or_for_another_node_are_refused() {
     };
     let stranger = call(own + 1, node.process().node.0).await;
     assert_eq!(stranger.code(), Code::FailedPrecondition);
-    assert!(stranger.message().contains("this data folder belongs to cluster"), "{stranger}");
+    assert!(stranger.message().contains("this data directory belongs to cluster"), "{stranger}");
     assert_eq!(call(own, 7).await.code(), Code::Unavailable);
 }
 
@@ -342,7 +342,7 @@ async fn a_node_that_hears_of_its_old_disk_from_the_catalog_votes_no_more() {
     cluster.begin_restart(2).await;
     let old = cluster.nodes[0].membership();
     eventually("the old disk to be found", || {
-        old.waits_for().is_some_and(|why| why.contains("older than what it had confirmed (boot "))
+        old.waits_for().is_some_and(|why| why.contains("was rolled back (boot "))
     })
     .await;
     let error = cluster.nodes[1].propose(vhost("by-one")).await.unwrap_err();

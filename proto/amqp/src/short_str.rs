@@ -21,7 +21,7 @@ pub struct ShortStr(Bytes);
 
 /// The error for a text of more than [`ShortStr::MAX`] octets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{0} octets are more than the 255 of a short string")]
+#[error("{0} bytes exceed the short string limit of 255")]
 pub struct TooLong(pub usize);
 
 impl ShortStr {

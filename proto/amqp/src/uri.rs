@@ -239,8 +239,8 @@ impl Options {
             "server_name_indication" => self.server_name = ServerName::Is(value),
             "customize_hostname_check" if value == "https" => {}
             "password" => {
-                return Err("this is a key file's, and such files are not supported: \
-                    a user's password goes before the host, amqp://user:password@host");
+                return Err("encrypted key files are not supported; a user's password goes before the host: \
+                 amqp://user:password@host");
             }
             // These are not needed: links use one channel, and frames and certificate chains of
             // the usual size. `depth` is a server's option anyway.
@@ -248,7 +248,7 @@ impl Options {
                 value.parse::<u64>().map_err(|_| "expected a number")?;
             }
             "fail_if_no_peer_cert" => drop(value.parse::<bool>().map_err(|_| "expected true or false")?),
-            _ => return Err("there is no such parameter"),
+            _ => return Err("unknown parameter"),
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl Options {
     /// The login mechanisms to use.
     fn mechanisms(&self, is_tls: bool) -> Result<Vec<Mechanism>, UriError> {
         if self.mechanisms.contains(&Mechanism::External) && !(is_tls && self.certificate.is_some()) {
-            let what = "external needs amqps:// with certfile and keyfile";
+            let what = "external requires amqps:// with certfile and keyfile";
             return Err(UriError::Parameter { name: "auth_mechanism".to_owned(), what });
         }
         Ok(self.mechanisms.clone())
@@ -267,7 +267,7 @@ impl Options {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => {
-                let what = "certfile and keyfile go together";
+                let what = "certfile and keyfile must be set together";
                 return Err(UriError::Parameter { name: "certfile".to_owned(), what });
             }
         };

@@ -117,10 +117,12 @@ impl Keys {
             changes.next().await;
             match read(file) {
                 Ok(keys) => {
-                    tracing::info!(keys = keys.len(), "the keys for access tokens were read again");
+                    tracing::info!(keys = keys.len(), "reloaded the token signing keys");
                     self.set(keys);
                 }
-                Err(error) => tracing::warn!(%error, "the changed keys cannot be used; those before are"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot load the changed token signing keys; keeping the previous keys")
+                }
             }
         }
     }
@@ -140,10 +142,10 @@ impl Keys {
         let before = fetched.as_ref().map(|(_, ended)| ended);
         match &ended {
             Ok(()) if !matches!(before, Some(Ok(()))) => {
-                tracing::info!(from = web.address, "the keys for access tokens are known");
+                tracing::info!(from = web.address, "fetched the token signing keys");
             }
             Err(reason) if before != Some(&ended) => {
-                tracing::warn!(%reason, from = web.address, "the keys for access tokens cannot be fetched");
+                tracing::warn!(%reason, from = web.address, "cannot fetch the token signing keys");
             }
             _ => {}
         }
@@ -173,8 +175,7 @@ impl Web {
             return parse(&self.text(&self.address)?);
         }
         let description: Value = serde_json::from_str(&self.text(&self.address)?).map_err(|error| error.to_string())?;
-        let address =
-            description["jwks_uri"].as_str().ok_or("the issuer does not say where its keys are (jwks_uri)")?;
+        let address = description["jwks_uri"].as_str().ok_or("the issuer's discovery document has no jwks_uri")?;
         parse(&self.text(address)?)
     }
 
@@ -203,5 +204,5 @@ fn parse(text: &str) -> Result<Vec<Key>, String> {
         Some(Key { id: common.key_id.clone(), algorithm: common.key_algorithm, key: DecodingKey::from_jwk(key).ok()? })
     });
     let keys: Vec<Key> = keys.collect();
-    if keys.is_empty() { Err("the JWK set has no key for signatures".to_owned()) } else { Ok(keys) }
+    if keys.is_empty() { Err("the JWK set has no signing key".to_owned()) } else { Ok(keys) }
 }

@@ -80,19 +80,19 @@ pub struct Grants {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The keys were not fetched or read yet.
-    #[error("the keys that tokens are signed with are not known: {0}")]
+    #[error("the token signing keys are unavailable: {0}")]
     NoKeys(String),
     /// None of the keys fits.
-    #[error("it was signed with a key that is not known here")]
+    #[error("the token is signed with an unknown key")]
     UnknownKey,
     /// It has ended.
     #[error("the token has expired")]
     Expired,
     /// It begins later.
-    #[error("the token is not valid yet (nbf): is a clock wrong?")]
+    #[error("the token is not valid yet (nbf): check the clocks")]
     Early,
     /// It is for others.
-    #[error("the token is for somebody else: its audience (aud) has to be '{0}'")]
+    #[error("the token's audience (aud) does not include '{0}'")]
     Audience(String),
     /// Somebody else has issued it.
     #[error("the token's issuer (iss) is not '{0}'")]
@@ -156,7 +156,7 @@ impl Tokens {
         let claims = self.checked(token, &keys, &validation)?;
         let until = claims.get("exp").and_then(Value::as_f64).and_then(|until| Duration::try_from_secs_f64(until).ok());
         let until = until.and_then(|until| UNIX_EPOCH.checked_add(until));
-        let until = until.ok_or_else(|| TokenError::Invalid("it does not say when it ends (exp)".to_owned()))?;
+        let until = until.ok_or_else(|| TokenError::Invalid("it has no expiry time (exp)".to_owned()))?;
         // The library compares whole seconds, and so takes a token for a while after its end.
         if until <= SystemTime::now() {
             return Err(TokenError::Expired);

@@ -119,7 +119,7 @@ async fn only_valid_tokens_of_known_issuers_are_accepted() {
     };
     tokens.verify(&good(json!({}))).await.unwrap();
     tokens.verify(&good(json!({"aud": "rabbitmq", "nbf": in_seconds(30), "exp": 4e9}))).await.unwrap();
-    let audience = "the token is for somebody else: its audience (aud) has to be 'rabbitmq'";
+    let audience = "the token's audience (aud) does not include 'rabbitmq'";
     let public = b64(issuer.key.public_key());
     let text = unsigned(&json!({"alg": "HS256", "kid": "one"}), &claims(&json!({"iss": "me"})));
     let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, issuer.key.public_key().as_ref());
@@ -130,14 +130,14 @@ async fn only_valid_tokens_of_known_issuers_are_accepted() {
         (good(json!({"exp": in_seconds(-1)})), "the token has expired"),
         (good(json!({"exp": null})), "the token is not valid: Missing required claim: exp"),
         (good(json!({"exp": "4000000000"})), "the token is not valid: Missing required claim: exp"),
-        (good(json!({"nbf": in_seconds(600)})), "the token is not valid yet (nbf): is a clock wrong?"),
-        (good(json!({"nbf": "soon"})), "the token is not valid yet (nbf): is a clock wrong?"),
+        (good(json!({"nbf": in_seconds(600)})), "the token is not valid yet (nbf): check the clocks"),
+        (good(json!({"nbf": "soon"})), "the token is not valid yet (nbf): check the clocks"),
         (good(json!({"aud": "other"})), audience),
         (good(json!({"aud": null})), audience),
         (good(json!({"iss": "you"})), "the token's issuer (iss) is not 'me'"),
-        (stranger.token(&claims(&json!({"iss": "me"}))), "it was signed with a key that is not known here"),
-        (Issuer::new("two").token(&claims(&json!({"iss": "me"}))), "it was signed with a key that is not known here"),
-        (confused, "it was signed with a key that is not known here"),
+        (stranger.token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
+        (Issuer::new("two").token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
+        (confused, "the token is signed with an unknown key"),
     ] {
         assert_eq!(tokens.verify(&token).await.unwrap_err().to_string(), reason);
     }
@@ -235,12 +235,9 @@ async fn keys_that_cannot_be_had_are_told() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let tokens = Tokens::new(settings(Source::Url(format!("http://{free}/keys")))).unwrap();
     let error = tokens.verify(&Issuer::new("one").token(&claims(&json!({})))).await.unwrap_err().to_string();
-    assert!(
-        error.starts_with(&format!("the keys that tokens are signed with are not known: http://{free}/keys: ")),
-        "{error}"
-    );
+    assert!(error.starts_with(&format!("the token signing keys are unavailable: http://{free}/keys: ")), "{error}");
     let file = tempfile::NamedTempFile::new().unwrap();
-    for (text, reason) in [("{", "not a JWK set: "), ("{\"keys\": []}", "the JWK set has no key for signatures")] {
+    for (text, reason) in [("{", "not a JWK set: "), ("{\"keys\": []}", "the JWK set has no signing key")] {
         std::fs::write(file.path(), text).unwrap();
         let error = Tokens::new(settings(Source::File(file.path().to_owned()))).unwrap_err().to_string();
         assert!(error.starts_with(&format!("{}: {reason}", file.path().display())), "{error}");

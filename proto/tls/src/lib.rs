@@ -76,7 +76,7 @@ pub fn authorities(path: &Path) -> io::Result<RootCertStore> {
     let mut store = RootCertStore::empty();
     let (taken, _) = store.add_parsable_certificates(certificates(path)?);
     if taken == 0 {
-        return Err(invalid(format!("{} has no certificate that can be understood", path.display())));
+        return Err(invalid(format!("{} has no valid certificate", path.display())));
     }
     Ok(store)
 }
@@ -87,5 +87,5 @@ pub fn authorities(path: &Path) -> io::Result<RootCertStore> {
 /// If the system has none.
 pub fn system_authorities() -> io::Result<&'static Path> {
     let found = SYSTEM_AUTHORITIES.map(Path::new).into_iter().find(|path| path.is_file());
-    found.ok_or_else(|| invalid("whom to trust is not known: the system has no list of authorities"))
+    found.ok_or_else(|| invalid("no CA certificates found on this system"))
 }

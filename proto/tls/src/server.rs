@@ -67,9 +67,9 @@ impl Server {
             match read(&self.files) {
                 Ok(config) => {
                     *self.present.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
-                    tracing::info!(%file, "the TLS certificate was read again");
+                    tracing::info!(%file, "reloaded the TLS certificate");
                 }
-                Err(error) => tracing::warn!(%error, "the changed TLS files cannot be used; the ones before are"),
+                Err(error) => tracing::warn!(%error, "cannot load the changed TLS files; keeping the previous ones"),
             }
         }
     }

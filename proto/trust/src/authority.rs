@@ -25,11 +25,11 @@ const ED25519: [u8; 16] =
 /// Why there are no certificates.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
-    #[error("the node's certificate cannot be made: {0}")]
+    #[error("cannot create the node's certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     #[error("the node's certificate cannot be used: {0}")]
     Tls(#[from] tokio_rustls::rustls::Error),
-    #[error("the cluster's authority cannot be used: {0}")]
+    #[error("cannot use the cluster's CA: {0}")]
     Verifier(#[from] tokio_rustls::rustls::server::VerifierBuilderError),
 }
 

@@ -114,9 +114,11 @@ impl Trust {
             match Keys::read(&file.path) {
                 Ok(keys) => {
                     self.keys.store(Some(Arc::new(keys)));
-                    tracing::info!("the cluster's secret was read again");
+                    tracing::info!("reloaded the cluster secret");
                 }
-                Err(error) => tracing::warn!(%error, "the changed secret cannot be used; the one before is"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot load the changed cluster secret; keeping the previous one")
+                }
             }
         }
     }

@@ -42,7 +42,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot take a node's connection yet");
+                    tracing::warn!(%error, "cannot accept a peer connection; retrying");
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                     continue;
                 }
@@ -85,7 +85,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -
         match TlsAcceptor::from(Arc::clone(&keys.server)).accept(buffered(stream)).await {
             Ok(stream) => return Some(Stream::sealed(TlsStream::Server(stream))),
             Err(error) => {
-                tracing::debug!(%from, %error, "no TLS with a node");
+                tracing::debug!(%from, %error, "TLS handshake with a peer failed");
                 trust.strangers.tell(from, Stranger::HasAnother);
                 return None;
             }

@@ -48,19 +48,20 @@ pub(crate) fn read(file: &Path) -> io::Result<Vec<Secret>> {
     let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
     let said: Vec<(usize, &str)> = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).collect();
     if said.is_empty() {
-        return Err(named("it has no secret; `warren secret` makes one".to_owned()));
+        return Err(named("the file contains no secret; generate one with `warren secret`".to_owned()));
     }
     if said.len() > MOST {
-        return Err(named(format!("it has {} secrets, expected at most {MOST}", said.len())));
+        return Err(named(format!("the file contains {} secrets, expected at most {MOST}", said.len())));
     }
     if let Some((line, short)) = said.iter().find(|(_, secret)| secret.chars().count() < SHORTEST) {
         let found = short.chars().count();
         return Err(named(format!(
-            "line {line} has {found} characters, expected a random secret of at least {SHORTEST}; `warren secret` makes one"
+            "line {line} has {found} characters, expected a random secret of at least {SHORTEST}; generate \
+             one with `warren secret`"
         )));
     }
     if std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
-        tracing::warn!(file = %file.display(), "other users of this machine can read the cluster's secret");
+        tracing::warn!(file = %file.display(), "the cluster secret is readable by other local users");
     }
     Ok(said.into_iter().map(|(_, text)| Secret::new(text)).collect())
 }
@@ -71,7 +72,9 @@ pub(crate) fn read(file: &Path) -> io::Result<Vec<Secret>> {
 /// If the system gives no random numbers.
 pub fn draw() -> io::Result<String> {
     let mut random = [0; 32];
-    SystemRandom::new().fill(&mut random).map_err(|_| io::Error::other("the system gives no random numbers"))?;
+    SystemRandom::new()
+        .fill(&mut random)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(random.iter().map(|octet| format!("{octet:02x}")).collect())
 }
 
@@ -92,9 +95,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), format!("# new\n{}\n\n  {}\n", draw().unwrap(), draw().unwrap())).unwrap();
         assert_eq!(read(file.path()).unwrap().len(), 2);
-        assert!(complaint("# only this\n").starts_with("FILE: it has no secret"));
+        assert!(complaint("# only this\n").starts_with("FILE: the file contains no secret"));
         assert!(complaint("\nwarren\n").starts_with("FILE: line 2 has 6 characters, expected"));
-        assert!(complaint(&format!("{}\n", draw().unwrap()).repeat(5)).starts_with("FILE: it has 5 secrets"));
+        assert!(
+            complaint(&format!("{}\n", draw().unwrap()).repeat(5)).starts_with("FILE: the file contains 5 secrets")
+        );
         assert!(read(Path::new("/nowhere/secret")).err().unwrap().to_string().starts_with("/nowhere/secret: No such"));
     }
 

@@ -15,16 +15,16 @@ const MOST: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Stranger {
     /// It knows no secret, and this node does.
-    #[error("it does not know the cluster's secret (cluster.secret-file)")]
+    #[error("the peer has no cluster secret (cluster.secret-file)")]
     HasNone,
     /// It knows another secret than this node.
-    #[error("it has another secret than this node (cluster.secret-file)")]
+    #[error("the peer has a different cluster secret (cluster.secret-file)")]
     HasAnother,
     /// It knows a secret, and this node has none.
-    #[error("nodes there know each other by a secret, and this node has none: set cluster.secret-file")]
+    #[error("the peer requires a cluster secret, and this node has none: set cluster.secret-file")]
     WantsOne,
     /// It does not accept this node's secret.
-    #[error("it refuses this node's secret (cluster.secret-file)")]
+    #[error("the peer rejects this node's secret (cluster.secret-file)")]
     RefusesOurs,
 }
 
@@ -38,7 +38,7 @@ impl Strangers {
     /// Logs a stranger, unless that was done a moment ago.
     pub fn tell(&self, from: SocketAddr, why: Stranger) {
         if self.is_new(from.ip(), why) {
-            tracing::warn!(address = %from, reason = %why, "kept apart from a node");
+            tracing::warn!(address = %from, reason = %why, "peer authentication failed");
         }
     }
 

@@ -22,6 +22,7 @@ mod mirror;
 #[cfg(test)]
 mod model;
 pub mod mutation;
+mod plural;
 mod progress;
 #[cfg(test)]
 mod proof;
@@ -43,6 +44,7 @@ mod trail;
 pub mod types;
 
 pub use checkpoint::CheckpointError;
+pub use plural::plural;
 pub use recovery::Recovery;
 pub use replica::Replica;
 pub use settings::Settings;

@@ -160,8 +160,8 @@ impl fmt::Display for Lag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = |n: u64| (n < u64::MAX).then_some(n);
         let parts = [
-            bound(self.messages).map(|n| format!("{n} messages")),
-            bound(self.bytes).map(|n| format!("{n} bytes")),
+            bound(self.messages).map(|n| crate::plural(n, "message")),
+            bound(self.bytes).map(|n| crate::plural(n, "byte")),
             bound(self.micros).map(|n| Span(n / 1_000).to_string()),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();

@@ -59,25 +59,61 @@ pub(super) struct Meaning {
 
 /// Keys that are accepted but change nothing, with the reason.
 const IDLE: &[(&str, &str)] = &[
-    ("dead-letter-strategy", "dead letters are kept until their next queue has confirmed them, whatever it says"),
-    ("ha-sync-batch-size", "mirrors are brought in sync while the queue serves"),
-    ("max-in-memory-bytes", "all queues of a node share its memory, and every message is in the log"),
-    ("max-in-memory-length", "all queues of a node share its memory, and every message is in the log"),
-    ("queue-mode", "every queue keeps its messages in the log, and few of them in memory"),
-    ("queue-version", "all queues are stored in one way"),
-    ("stream-filter-size-bytes", "streams have no segments with filters"),
-    ("stream-max-segment-size-bytes", "streams are not kept in segments"),
+    ("dead-letter-strategy", "dead-lettering is always at-least-once"),
+    ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
+    ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
+    ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),
+    ("queue-mode", "every queue stores its messages in the log and keeps few of them in memory"),
+    ("queue-version", "all queues use the same storage format"),
+    ("stream-filter-size-bytes", "streams have no segment filters"),
+    ("stream-max-segment-size-bytes", "streams are not stored in segments"),
 ];
 
 /// Keys for the number of members of a queue that is replicated because of its type.
 const GROUP_SIZES: &[&str] = &["initial-cluster-size", "quorum-initial-group-size", "target-group-size"];
+
+/// The other keys that have an effect.
+const ACTIVE: &[&str] = &[
+    "ha-mode",
+    "ha-params",
+    "ha-sync-mode",
+    "ha-promote-on-shutdown",
+    "ha-promote-on-failure",
+    "queue-master-locator",
+    "queue-leader-locator",
+    "message-ttl",
+    "expires",
+    "max-length",
+    "max-length-bytes",
+    "delivery-limit",
+    "overflow",
+    "dead-letter-exchange",
+    "dead-letter-routing-key",
+    "consumer-timeout",
+    "delayed-retry-type",
+    "delayed-retry-min",
+    "delayed-retry-max",
+    "delayed-retry-multiplier",
+    "trace",
+    "alternate-exchange",
+    "max-age",
+    "federation-upstream",
+    "federation-upstream-set",
+    "federation-upstream-pattern",
+];
+
+/// Every key that a definition accepts. A key without effect comes with the reason.
+pub fn definition_keys() -> impl Iterator<Item = (&'static str, Option<&'static str>)> {
+    let active = ACTIVE.iter().chain(GROUP_SIZES).map(|key| (*key, None));
+    active.chain(IDLE.iter().map(|(key, reason)| (*key, Some(*reason))))
+}
 
 /// The keys of a definition that change nothing here, and why.
 pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str)> {
     definition.keys().filter_map(|key| {
         let reason = IDLE.iter().find(|(idle, _)| idle == key).map(|(_, reason)| *reason);
         let counted = definition.contains_key("ha-mode") && GROUP_SIZES.contains(&key.as_str());
-        Some((key.as_str(), reason.or(counted.then_some("`ha-mode` says how many replicas there are"))?))
+        Some((key.as_str(), reason.or(counted.then_some("`ha-mode` sets the number of replicas"))?))
     })
 }
 
@@ -103,12 +139,13 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     let linked = ["federation-upstream", "federation-upstream-set", "federation-upstream-pattern"];
     let mut linked = linked.iter().filter(|key| definition.contains_key(**key));
     if let (Some(first), Some(second)) = (linked.next(), linked.next()) {
-        return Err(wrong(second, &format!("does not go with {first}")));
+        return Err(wrong(second, &format!("cannot be combined with {first}")));
     }
     for (key, value) in definition {
         match key.as_str() {
-            "ha-mode" | "ha-params" => {}
-            idle if IDLE.iter().any(|(key, _)| *key == idle) => {}
+            unknown if !definition_keys().any(|(known, _)| known == unknown) => {
+                return Err(wrong(key, "is not recognised: there is no such policy key"));
+            }
             "ha-sync-mode" => {
                 one_of(key, value, &["automatic", "manual"])?;
                 if said(value, "manual") {
@@ -168,12 +205,13 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             "federation-upstream" => meaning.link = Some(Link::Upstream(text(key, value)?)),
             "federation-upstream-set" => meaning.link = Some(Link::UpstreamSet(text(key, value)?)),
             "federation-upstream-pattern" => meaning.link = Some(Link::UpstreamPattern(text(key, value)?)),
-            _ => return Err(wrong(key, "is not recognised: there is no such policy key")),
+            // `ha-mode` and `ha-params` are read below; the remaining keys have no effect.
+            _ => {}
         }
     }
     let replicas = match (definition.get("ha-mode"), definition.get("ha-params")) {
         (None, None) => None,
-        (None, Some(_)) => return Err(wrong("ha-params", "needs ha-mode")),
+        (None, Some(_)) => return Err(wrong("ha-params", "requires ha-mode")),
         (Some(mode), params) => Some(replicas(mode, params)?),
     };
     let takeovers = unclean_after.is_some() || unclean_after_stop.is_some();
@@ -197,7 +235,7 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
         })
     });
     if meaning.delayed_retry.multiplier == Some(0) {
-        return Err(wrong("delayed-retry-multiplier", "is 0, expected a number from 1"));
+        return Err(wrong("delayed-retry-multiplier", "is 0, expected at least 1"));
     }
     Ok(meaning)
 }
@@ -233,13 +271,13 @@ fn number(key: &str, value: &Setting) -> Result<u64, PolicyError> {
         Setting::Number(n) => u64::try_from(*n).ok(),
         _ => None,
     }
-    .ok_or_else(|| wrong(key, &format!("is {value}, expected a number from 0")))
+    .ok_or_else(|| wrong(key, &format!("is {value}, expected a non-negative number")))
 }
 
 fn text(key: &str, value: &Setting) -> Result<String, PolicyError> {
     match value {
         Setting::Text(text) => Ok(text.clone()),
-        _ => Err(wrong(key, &format!("is {value}, expected text"))),
+        _ => Err(wrong(key, &format!("is {value}, expected a string"))),
     }
 }
 

@@ -21,7 +21,7 @@ mod sites;
 mod source;
 mod stored;
 
-pub use definition::{Definition, Setting, idle};
+pub use definition::{Definition, Setting, definition_keys, idle};
 pub use limits::{Limits, Overflow};
 pub use link::{Link, RemoteSource};
 pub use prepared::{End, Prepared, PreparedSource};
@@ -438,7 +438,7 @@ impl Plan {
     /// Where a confirmed message is, as part of a sentence.
     const fn has(&self) -> &'static str {
         match self.durability {
-            Durability::Fsync => "on the disk of",
+            Durability::Fsync => "written to disk on",
             Durability::Memory | Durability::Transient => "received by",
         }
     }
@@ -447,44 +447,42 @@ impl Plan {
     #[must_use]
     pub fn explain(&self) -> String {
         let origin = match &self.policy {
-            Some(name) => format!("Policy '{name}' is in force"),
-            None => "No policy matches; the default is in force".to_owned(),
+            Some(name) => format!("Policy '{name}' applies"),
+            None => "No policy matches; the default applies".to_owned(),
         };
         let body = match &self.placement {
-            Placement::Local => "the queue lives on the node that declared it, and goes with that node's process. \
-                 A confirm means: received there."
-                .to_owned(),
+            Placement::Local => {
+                "the queue exists only on the node that declared it, and is lost when that node stops. A confirm \
+             means: received by that node."
+                    .to_owned()
+            }
             Placement::Mirrored(replicas) if self.group.is_some() && !replicas.is_one() => format!(
-                "the queue is kept on {replicas}. The first of them leads it, together with all other queues of \
-                 the policy; if it fails, the next one {} takes them over. A confirm means: {}",
-                if self.max_lag.is_some() { "that trails within the limit" } else { "that is in sync" },
+                "the queue is replicated on {replicas}. The first node is the primary for all queues of the \
+                 policy; if it fails, the next node {} takes over. A confirm means: {}",
+                if self.max_lag.is_some() { "within max-lag" } else { "that is in sync" },
                 match &self.max_lag {
                     None => {
-                        format!(
-                            "{} every node that is in sync, of which there are at least {}.",
-                            self.has(),
-                            self.min_in_sync
-                        )
+                        format!("{} every in-sync node (at least {}).", self.has(), self.min_in_sync)
                     }
                     Some(max_lag) => format!(
-                        "{} the primary, and no backup trails by more than {max_lag}: so much may be lost \
-                         with the primary. At the limit confirms wait for the backup.",
+                        "{} the primary, and no backup lags by more than {max_lag}: that much can be lost if \
+                         the primary fails. At the limit, confirms wait for the backup.",
                         self.has()
                     ),
                 },
             ),
             Placement::Mirrored(replicas) if replicas.is_one() => format!(
-                "the queue is kept on {replicas} alone. A confirm means: {} that node. If it fails, the queue waits \
-                 for it.",
+                "the queue is stored on {replicas} only. A confirm means: {} that node. If the node fails, \
+                 the queue is unavailable until it returns.",
                 self.has(),
             ),
             Placement::Mirrored(replicas) => format!(
-                "the queue is mirrored on {replicas}; {}. A confirm means: {} every in-sync mirror, \
-                 of which there are at least {}. If the leader fails, the first live in-sync mirror takes over.",
+                "the queue is mirrored on {replicas}; {}. A confirm means: {} every in-sync replica (at \
+                 least {}). If the leader fails, the first running in-sync mirror takes over.",
                 match self.leaders {
-                    Leaders::Balanced => "the node that leads the fewest queues leads at first",
-                    Leaders::ClientLocal => "the node that the declaring client uses leads at first",
-                    Leaders::First | Leaders::Primary => "the first live node of the list leads at first",
+                    Leaders::Balanced => "the initial leader is the node that leads the fewest queues",
+                    Leaders::ClientLocal => "the initial leader is the node of the declaring client",
+                    Leaders::First | Leaders::Primary => "the initial leader is the first running node in the list",
                 },
                 self.has(),
                 self.min_in_sync,
@@ -492,29 +490,31 @@ impl Plan {
         };
         let durability = match self.durability {
             Durability::Memory => {
-                " The disks follow: if all who have received a message end without a stop, it may be lost."
+                " Disk writes are asynchronous: a message can be lost if all nodes that received it crash."
             }
             Durability::Fsync | Durability::Transient => "",
         };
         let unclean = self.unclean_after.map_or_else(String::new, |after| {
             format!(
-                " If none that has everything comes back within {}, any replica leads, and what it lacks is lost.",
+                " If no in-sync replica returns within {}, an out-of-sync replica is elected, and the \
+                 messages that it lacks are lost.",
                 Span(after)
             )
         });
         let stop = match (self.unclean_after, self.unclean_after_stop) {
             (_, Some(0)) => {
-                " A planned stop of the leader's node waits for nobody to come in sync: if nobody is, any replica leads \
-                 at once, and what it lacks is lost."
+                " A planned shutdown of the leader's node does not wait for mirrors to catch up: if none is \
+                 in sync, an out-of-sync replica is elected immediately, and the messages that it lacks are \
+                 lost."
             }
-            (Some(_), None) => " After a planned stop of the leader's node it waits for that node.",
+            (Some(_), None) => " After a planned shutdown of the leader's node, the queue waits for that node instead.",
             _ => "",
         };
         let synchronization = match self.synchronization {
             Synchronization::Automatic => "",
             Synchronization::Manual => {
-                " A replica without a copy to go on from gets one on `warren queues sync`, when what is older than it \
-                 is consumed, or when fewer than the minimum are in sync."
+                " A mirror that needs a full copy is synchronized only by `warren queues sync`, when the \
+                 older messages have been consumed, or when fewer than min-in-sync replicas are in sync."
             }
         };
         let limits: Vec<String> = self.limits.listed().iter().map(|(key, value)| format!("{key} {value}")).collect();

@@ -33,7 +33,7 @@ impl Link {
         match self {
             Self::Upstream(name) => format!("federated with upstream '{name}'"),
             Self::UpstreamSet(name) => format!("federated with the upstreams of set '{name}'"),
-            Self::Shovel(_) => "shovelled to another place".to_owned(),
+            Self::Shovel(_) => "shovelled to another destination".to_owned(),
             Self::Sites(sites) => sites.explain(),
             Self::UpstreamPattern(pattern) => format!("federated with the upstreams that match {pattern:?}"),
         }
@@ -64,7 +64,7 @@ impl TryFrom<RemoteSource> for Link {
             (Some(name), None, None) => Ok(Self::Upstream(name)),
             (None, Some(name), None) => Ok(Self::UpstreamSet(name)),
             (None, None, Some(shovel)) => match shovel.keys().find(|key| key.starts_with("src-q")) {
-                Some(_) => Err(invalid("`shovel` has the queues of the policy as its sources: no `src-queue`")),
+                Some(_) => Err(invalid("`shovel` uses the policy's queues as its sources: remove `src-queue`")),
                 None => Ok(Self::Shovel(json(&shovel))),
             },
             _ => Err(invalid("must have one of `federation-upstream`, `federation-upstream-set`, `shovel`")),

@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use warren_replication::plural;
+
 use super::PolicyError;
 use super::limits::{LimitsSource, Millis, Overflow};
 
@@ -58,8 +60,9 @@ impl Prepared {
     pub fn explain(&self) -> String {
         let Self { exchange, check_queue, interval, checks, end } = self;
         format!(
-            "prepared messages for exchange '{exchange}'; after {interval} ms without a decision queue '{check_queue}' \
-             is asked, up to {checks} times, then {end}"
+            "prepared messages for exchange '{exchange}'; after {interval} ms without a decision, a check is \
+             sent to queue '{check_queue}', up to {}, then {end}",
+            plural(checks, "time")
         )
     }
 }
@@ -88,14 +91,14 @@ impl TryFrom<PreparedSource> for Prepared {
         let invalid = |key, problem: &str| Err(PolicyError::Invalid { key, problem: problem.to_owned() });
         // By the default exchange a publisher could reach every queue.
         if source.exchange.is_empty() {
-            return invalid("prepared.exchange", "must not be empty: the default exchange is not possible");
+            return invalid("prepared.exchange", "must not be empty: the default exchange is not supported");
         }
         if source.check_queue.is_empty() {
             return invalid("prepared.check-queue", "must not be empty");
         }
         for (key, name) in [("prepared.exchange", &source.exchange), ("prepared.check-queue", &source.check_queue)] {
             if name.len() > LONGEST_NAME {
-                return invalid(key, "is longer than 255 octets");
+                return invalid(key, "is longer than 255 bytes");
             }
         }
         let interval = source.interval.map_or(30_000, |interval| interval.0);
@@ -118,8 +121,8 @@ pub(super) fn check_limits(limits: &LimitsSource) -> Result<(), PolicyError> {
     if leaves || limits.consumer_timeout.is_some() {
         return invalid(
             "limits",
-            "`message-ttl`, `expires`, `delivery-limit` and `consumer-timeout` do not go with `prepared`: the queue would \
-             lose messages that wait for a decision",
+            "`message-ttl`, `expires`, `delivery-limit` and `consumer-timeout` cannot be combined with \
+             `prepared`: the queue would lose undecided messages",
         );
     }
     let is_short = limits.max_length.is_some() || limits.max_length_bytes.is_some();

@@ -84,12 +84,12 @@ impl DelayedRetry {
     pub fn explain(&self) -> Option<String> {
         let first = Span(self.first()?);
         let grows = match self.multiplier {
-            None => format!(", and {first} longer each time"),
+            None => format!(", increasing by {first} each time"),
             Some(1) => String::new(),
-            Some(multiplier) => format!(", and {multiplier} times as long each time"),
+            Some(multiplier) => format!(", multiplied by {multiplier} each time"),
         };
-        let most = self.max.map_or_else(String::new, |max| format!(", {} at most", Span(max)));
-        Some(format!("A message that a client returns rests for {first} before it is delivered again{grows}{most}."))
+        let most = self.max.map_or_else(String::new, |max| format!(", up to {}", Span(max)));
+        Some(format!("A requeued message is redelivered after {first}{grows}{most}."))
     }
 
     /// What is set, with the names of the policy keys.
@@ -120,9 +120,6 @@ mod tests {
         assert_eq!(first(Some(RetryType::Disabled), Some(5)), None);
         let said =
             DelayedRetry { min: Some(2_000), max: Some(60_000), multiplier: Some(3), kind: None }.explain().unwrap();
-        assert!(
-            said.ends_with("rests for 2 s before it is delivered again, and 3 times as long each time, 60 s at most."),
-            "{said}"
-        );
+        assert!(said.ends_with("is redelivered after 2 s, multiplied by 3 each time, up to 60 s."), "{said}");
     }
 }

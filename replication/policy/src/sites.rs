@@ -107,7 +107,7 @@ impl TryFrom<MultiActiveSource> for Sites {
             }
         };
         if source.sites.is_empty() {
-            return invalid("multi-active.sites", "names no other site".to_owned());
+            return invalid("multi-active.sites", "must list at least one other site".to_owned());
         }
         if source.prefetch == Some(0) {
             return invalid("multi-active.prefetch", "must be at least 1".to_owned());
@@ -116,10 +116,10 @@ impl TryFrom<MultiActiveSource> for Sites {
         for site in source.sites {
             let name = site.name;
             if name.is_empty() || name.len() > 64 {
-                return invalid("multi-active.sites", format!("{name:?} is no name of a site"));
+                return invalid("multi-active.sites", format!("{name:?} is not a valid site name"));
             }
             if sites.iter().any(|other| other.name == name) {
-                return invalid("multi-active.sites", format!("names '{name}' twice"));
+                return invalid("multi-active.sites", format!("lists '{name}' twice"));
             }
             let uris = match site.uri {
                 UrisSource::One(uri) => vec![uri],
@@ -154,13 +154,13 @@ impl Sites {
         let names: Vec<String> = self.sites.iter().map(|site| format!("'{}'", site.name)).collect();
         match self.scope {
             Scope::Exchange => format!(
-                "multi-active with {}: what is published to it at any of the sites is delivered at every one, each \
-                 message once; a confirm means: kept at the site that took it, the others follow",
+                "multi-active with {}: a message published at any site is delivered once at every site; a \
+                 confirm means: stored at the receiving site, and forwarded asynchronously",
                 names.join(", ")
             ),
             Scope::Queue => format!(
-                "multi-active with {}: each site takes publishes; a message waits where it was published, moves to \
-                 where consumers wait, and is handed out once over all sites",
+                "multi-active with {}: every site accepts publishes; a message stays at the site where it \
+                 was published until a consumer at any site needs it, and is delivered at one site only",
                 names.join(", ")
             ),
         }

@@ -359,17 +359,17 @@ impl TryFrom<PolicySource> for Policy {
             Some(_) if own => {
                 return invalid(
                     "definition",
-                    "stands for itself: no `mode`, `limits`, `trace`, `prepared` or `alternate-exchange` beside it",
+                    "cannot be combined with `mode`, `limits`, `trace`, `prepared` or `alternate-exchange`",
                 );
             }
             Some(definition) => definition::compile(&definition)?,
             None => {
                 let link = match sites(source.mode, source.multi_active, source.apply_to)? {
                     Some(_) if source.remote.is_some() => {
-                        return invalid("mode", "\"multi-active\" does not go with `remote`");
+                        return invalid("mode", "\"multi-active\" cannot be combined with `remote`");
                     }
                     Some(sites) if sites.scope == Scope::Exchange && source.mirror.is_some() => {
-                        return invalid("mirror", "is for queues, and the scope is \"exchange\"");
+                        return invalid("mirror", "applies to queues, but the scope is \"exchange\"");
                     }
                     Some(sites) => Some(Link::Sites(sites)),
                     None => link(source.mode, source.remote)?,
@@ -399,10 +399,10 @@ impl TryFrom<PolicySource> for Policy {
             }
         };
         if source.operator && (Meaning { limits: Limits::default(), ..meaning.clone() }) != Meaning::default() {
-            return invalid("operator", "an operator's policy sets limits only");
+            return invalid("operator", "an operator policy can only set limits");
         }
         if says_nothing && meaning == Meaning::default() {
-            return invalid("mode", "is missing: a policy has a `mode`, `limits`, or a `definition`");
+            return invalid("mode", "is missing: a policy needs a `mode`, `limits`, or a `definition`");
         }
         Ok(Self {
             name: source.name,
@@ -457,8 +457,8 @@ fn sites(
                 }
             }
         }
-        (Some(ModeSource::MultiActive), None) => invalid("multi-active", "is missing: it names the other sites"),
-        (_, Some(_)) => invalid("multi-active", "needs mode = \"multi-active\""),
+        (Some(ModeSource::MultiActive), None) => invalid("multi-active", "is missing: it lists the other sites"),
+        (_, Some(_)) => invalid("multi-active", "requires mode = \"multi-active\""),
         (_, None) => Ok(None),
     }
 }
@@ -467,8 +467,8 @@ fn link(mode: Option<ModeSource>, remote: Option<RemoteSource>) -> Result<Option
     let invalid = |problem: &str| Err(PolicyError::Invalid { key: "remote", problem: problem.to_owned() });
     match (mode, remote) {
         (Some(ModeSource::Remote), Some(remote)) => Link::try_from(remote).map(Some),
-        (Some(ModeSource::Remote), None) => invalid("is missing: it says what to link with"),
-        (_, Some(_)) => invalid("needs mode = \"remote\""),
+        (Some(ModeSource::Remote), None) => invalid("is missing: it selects the upstream or shovel"),
+        (_, Some(_)) => invalid("requires mode = \"remote\""),
         (_, None) => Ok(None),
     }
 }
@@ -480,10 +480,10 @@ fn mode(
 ) -> Result<Option<Mode>, PolicyError> {
     let invalid = |key, problem: &str| Err(PolicyError::Invalid { key, problem: problem.to_owned() });
     if mirror.is_some() && name != Some(ModeSource::Mirror) {
-        return invalid("mirror", "needs mode = \"mirror\"");
+        return invalid("mirror", "requires mode = \"mirror\"");
     }
     if primary_backup.is_some() && name != Some(ModeSource::PrimaryBackup) {
-        return invalid("primary-backup", "needs mode = \"primary-backup\"");
+        return invalid("primary-backup", "requires mode = \"primary-backup\"");
     }
     match name {
         // Links are read elsewhere, and do not say where queues live.
@@ -509,7 +509,7 @@ fn mode(
         }
         Some(ModeSource::PrimaryBackup) => {
             let Some(given) = primary_backup else {
-                return invalid("primary-backup", "is missing: it names the nodes, preferred primary first");
+                return invalid("primary-backup", "is missing: it lists the nodes, preferred primary first");
             };
             let max_lag = max_lag(given.replication, given.max_lag)?;
             let unclean_after = unclean("primary-backup.unclean-after", given.unclean, given.unclean_after)?;
@@ -533,7 +533,8 @@ fn mode(
             if max_lag.is_some() && given.promote_on_shutdown == Some(PromoteSource::WhenSynced) {
                 return invalid(
                     "primary-backup.promote-on-shutdown",
-                    "\"when-synced\" cannot hold with replication = \"async\": a backup that trails takes over",
+                    "\"when-synced\" cannot be combined with replication = \"async\", where a lagging backup \
+                     takes over",
                 );
             }
             if max_lag.is_some() && settings.min_in_sync != MinInSync::Count(1) {
@@ -557,10 +558,10 @@ fn max_lag(replication: ReplicationSource, given: Option<LagSource>) -> Result<O
     let invalid = |problem: &str| Err(PolicyError::Invalid { key: "primary-backup.max-lag", problem: problem.into() });
     match (replication, given) {
         (ReplicationSource::Sync, None) => Ok(None),
-        (ReplicationSource::Sync, Some(_)) => invalid("needs replication = \"async\""),
+        (ReplicationSource::Sync, Some(_)) => invalid("requires replication = \"async\""),
         (ReplicationSource::Async, None) => Ok(Some(MAX_LAG)),
         (ReplicationSource::Async, Some(LagSource { messages: None, bytes: None, time: None })) => {
-            invalid("names no bound: expected `messages`, `bytes` or `time`")
+            invalid("sets no limit: expected `messages`, `bytes` or `time`")
         }
         (ReplicationSource::Async, Some(given)) => Ok(Some(Lag {
             messages: given.messages.unwrap_or(u64::MAX),
@@ -574,7 +575,7 @@ fn unclean(key: &'static str, unclean: bool, after: Option<Millis>) -> Result<Op
     match (unclean, after) {
         (true, after) => Ok(Some(after.map_or(UNCLEAN_AFTER, |after| after.0))),
         (false, None) => Ok(None),
-        (false, Some(_)) => Err(PolicyError::Invalid { key, problem: "needs unclean = true".into() }),
+        (false, Some(_)) => Err(PolicyError::Invalid { key, problem: "requires unclean = true".into() }),
     }
 }
 
@@ -599,7 +600,7 @@ fn check(mirror: &Mirror) -> Result<(), PolicyError> {
         }
     };
     if mirror.leaders == Leaders::First && !matches!(mirror.replicas, Replicas::Nodes(_)) {
-        return invalid("mirror.leaders", "\"first\" needs `replicas` to be a list of node names".into());
+        return invalid("mirror.leaders", "\"first\" requires `replicas` to be a list of node names".into());
     }
     check_minimum("mirror.min-in-sync", mirror.min_in_sync, most)
 }
@@ -607,10 +608,10 @@ fn check(mirror: &Mirror) -> Result<(), PolicyError> {
 fn check_nodes(key: &'static str, names: &[String]) -> Result<(), PolicyError> {
     let invalid = |problem: String| Err(PolicyError::Invalid { key, problem });
     if names.is_empty() {
-        return invalid("names no node".into());
+        return invalid("must list at least one node".into());
     }
     match names.iter().enumerate().find(|(i, name)| names[..*i].contains(name)) {
-        Some((_, twice)) => invalid(format!("names '{twice}' twice")),
+        Some((_, twice)) => invalid(format!("lists '{twice}' twice")),
         None => Ok(()),
     }
 }
@@ -620,7 +621,7 @@ fn check_minimum(key: &'static str, minimum: MinInSync, most: Option<u32>) -> Re
     match (minimum, most) {
         (MinInSync::Count(0), _) => invalid("must be at least 1".into()),
         (MinInSync::Count(min), Some(most)) if min > most => {
-            invalid(format!("{min} is more than the {most} replicas there can be"))
+            invalid(format!("{min} exceeds the number of replicas, {most}"))
         }
         _ => Ok(()),
     }

@@ -96,7 +96,7 @@ fn a_confirm_waits_for_disks_or_for_memory() {
     assert!(mirror(vec![("durability", Text("transient"))]).unwrap_err().contains("transient"));
     let memory = read(vec![("mirror", Toml::Table(vec![("durability", Text("memory"))]))]).unwrap().plan(true);
     assert_eq!(memory.durability, Durability::Memory);
-    assert!(memory.explain().contains("A confirm means: received by every in-sync mirror"), "{}", memory.explain());
+    assert!(memory.explain().contains("A confirm means: received by every in-sync replica"), "{}", memory.explain());
     let backup = vec![("nodes", List(vec![Text("a")])), ("durability", Text("memory"))];
     let backup = read(vec![("mode", Text("primary-backup")), ("primary-backup", Toml::Table(backup))]).unwrap();
     assert_eq!(backup.plan(true).durability, Durability::Memory);
@@ -113,11 +113,11 @@ fn what_cannot_hold_is_refused_with_its_key() {
         (vec![("replicas", Number(0))], "`mirror.replicas`: must be at least 1"),
         (vec![("replicas", Number(-1))], "invalid value: integer `-1`"),
         (vec![("replicas", Text("some"))], "a number of replicas, \"all\", or a list of node names"),
-        (vec![("replicas", List(vec![]))], "names no node"),
-        (vec![("replicas", List(vec![Text("a"), Text("b"), Text("a")]))], "names 'a' twice"),
+        (vec![("replicas", List(vec![]))], "at least one node"),
+        (vec![("replicas", List(vec![Text("a"), Text("b"), Text("a")]))], "lists 'a' twice"),
         (vec![("min-in-sync", Number(0))], "`mirror.min-in-sync`: must be at least 1"),
-        (vec![("replicas", Number(2)), ("min-in-sync", Number(3))], "3 is more than the 2 replicas"),
-        (vec![("leaders", Text("first"))], "needs `replicas` to be a list"),
+        (vec![("replicas", Number(2)), ("min-in-sync", Number(3))], "3 exceeds the number of replicas, 2"),
+        (vec![("leaders", Text("first"))], "requires `replicas` to be a list"),
         (vec![("sync", Text("x"))], "unknown field `sync`"),
     ];
     for (entries, expected) in cases {
@@ -149,11 +149,11 @@ fn multi_active_names_the_other_sites_and_is_for_what_its_scope_says() {
     assert_eq!(sites.sites[0].credentials, Some(Credentials::Env("X".into())));
     assert!(sites.explain().contains("multi-active with 'b', 'c'"), "{}", sites.explain());
     let Some(Link::Sites(sites)) = policy("queue", vec![site("b")], "queues").unwrap().link else { panic!("no sites") };
-    assert!(sites.explain().contains("moves to where consumers wait"), "{}", sites.explain());
+    assert!(sites.explain().contains("until a consumer at any site needs it"), "{}", sites.explain());
     for (scope, sites, apply_to, expected) in [
         ("queue", vec![site("b")], "exchanges", "`apply-to`: scope \"queue\" is for queues"),
         ("all", vec![site("b")], "exchanges", "`multi-active.scope`: is \"all\""),
-        ("exchange", vec![], "exchanges", "names no other site"),
+        ("exchange", vec![], "exchanges", "at least one other site"),
         ("exchange", vec![site("b"), site("b")], "exchanges", "names 'b' twice"),
         ("exchange", vec![site("b")], "queues", "`apply-to`: scope \"exchange\" is for exchanges"),
     ] {
@@ -178,9 +178,9 @@ fn primary_and_backups_are_one_group_in_order() {
     assert_eq!(policy.primary_backup().unwrap().fail_back, FailBack::Auto);
     let too_many = vec![("nodes", List(vec![Text("a")])), ("min-in-sync", Number(2))];
     let error = read(vec![mode(), ("primary-backup", Table(too_many))]).unwrap_err();
-    assert_eq!(error, "`primary-backup.min-in-sync`: 2 is more than the 1 replicas there can be");
-    assert!(read(vec![mode()]).unwrap_err().contains("names the nodes"));
-    assert!(read(vec![mode(), ("mirror", Table(vec![]))]).unwrap_err().contains("needs mode = \"mirror\""));
+    assert_eq!(error, "`primary-backup.min-in-sync`: 2 exceeds the number of replicas, 1");
+    assert!(read(vec![mode()]).unwrap_err().contains("lists the nodes"));
+    assert!(read(vec![mode(), ("mirror", Table(vec![]))]).unwrap_err().contains("requires mode = \"mirror\""));
 }
 
 #[test]
@@ -237,12 +237,12 @@ fn rabbitmqs_keys_mean_a_mode_and_limits() {
     for (entries, expected) in [
         (vec![("ha-mode", Text("some"))], "`ha-mode` must be"),
         (vec![("ha-mode", Text("exactly"))], "`ha-params` must be a number"),
-        (vec![("ha-params", Number(1))], "`ha-params` needs ha-mode"),
+        (vec![("ha-params", Number(1))], "`ha-params` requires ha-mode"),
         (vec![("ha-promote-on-failure", Text("often"))], "`ha-promote-on-failure` is \"often\", expected"),
-        (vec![("max-length", Number(-1))], "`max-length` is -1, expected a number"),
+        (vec![("max-length", Number(-1))], "`max-length` is -1, expected a non-negative number"),
         (vec![("overflow", Text("burst"))], "`overflow` is \"burst\", expected"),
         (vec![("shiny", Number(1))], "`shiny` is not recognised"),
-        (vec![], "is missing: a policy has"),
+        (vec![], "is missing: a policy needs"),
     ] {
         let error = define(entries).unwrap_err();
         assert!(error.contains(expected), "{error:?} does not say {expected:?}");
@@ -310,11 +310,13 @@ fn copies_and_takeovers_have_keys_in_both_modes() {
     };
     let plan = pair(keys()).unwrap().plan(true);
     assert_eq!((plan.synchronization, plan.unclean_after_stop), (Synchronization::Manual, Some(0)));
-    for said in ["on `warren queues sync`", "any replica leads at once, and what it lacks is lost"] {
+    for said in ["only by `warren queues sync`", "elected immediately, and the messages that it lacks are lost"] {
         assert!(plan.explain().contains(said), "{}", plan.explain());
     }
     let never = vec![("replication", Text("async")), ("promote-on-shutdown", Text("when-synced"))];
-    assert!(pair(never).unwrap_err().contains("`primary-backup.promote-on-shutdown`: \"when-synced\" cannot hold"));
+    assert!(
+        pair(never).unwrap_err().contains("`primary-backup.promote-on-shutdown`: \"when-synced\" cannot be combined")
+    );
     assert!(mirror(vec![("synchronization", Text("never"))]).unwrap_err().contains("unknown variant `never`"));
 }
 
@@ -342,7 +344,7 @@ fn a_plan_explains_itself() {
     let named = read(vec![]).unwrap().plan(true).explain();
     assert!(named.contains("Policy 'p'") && named.contains("up to 3 nodes") && named.contains("majority"), "{named}");
     let local = Plan::unnamed(false).explain();
-    assert!(local.contains("No policy matches") && local.contains("goes with that node's process"), "{local}");
+    assert!(local.contains("No policy matches") && local.contains("is lost when that node stops"), "{local}");
     assert_eq!((Plan::unnamed(true).mode(), Plan::unnamed(false).mode()), ("mirror", "local"));
 }
 

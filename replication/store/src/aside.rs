@@ -61,8 +61,8 @@ impl Aside {
             file = %path.display(),
             entries = self.entries,
             messages = self.messages,
-            "an unclean election left this part of a queue's log behind; it is put aside \
-             (`warren salvage FILE` lists its messages)"
+            "set aside the part of a queue's log that an unclean election discarded (`warren salvage FILE` \
+             lists its messages)"
         );
         Ok(())
     }

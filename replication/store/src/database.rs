@@ -247,7 +247,7 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::warn!(%error, "the store was closed without its last sync");
+            tracing::warn!(%error, "the final fsync failed while closing the store");
         }
         // The sweeper's thread holds the database open too.
         self.sweeper.get_mut().stop(&self.db);

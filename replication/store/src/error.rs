@@ -21,15 +21,15 @@ pub fn is_shortage(error: &dyn std::error::Error) -> bool {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process has the folder open.
-    #[error("{} is in use by another process; each node needs a data folder of its own", path.display())]
+    #[error("{} is in use by another process; each node needs its own data directory", path.display())]
     Locked {
         /// The database folder.
         path: PathBuf,
     },
     /// The folder belongs to a node of another name.
     #[error(
-        "{} holds the data of node '{found}', but this node is called '{expected}'; \
-         give each node its own data folder, or set node.name back",
+        "{} holds the data of node '{found}', but this node is named '{expected}'; give each node its own \
+         data directory, or restore node.name",
         path.display()
     )]
     OtherNode {
@@ -49,7 +49,7 @@ pub enum StoreError {
         given: ClusterId,
     },
     /// The folder has a format that this version of the program does not read.
-    #[error("the data folder has format {found}; this version reads format {expected}")]
+    #[error("the data directory has format {found}; this version reads format {expected}")]
     Format {
         /// The folder's format.
         found: u64,
@@ -59,8 +59,8 @@ pub enum StoreError {
     /// The database ends before what this node has vouched for. So the log is damaged or was rolled back; a
     /// torn last write cannot cause this (§5.5).
     #[error(
-        "the write-ahead log ends at sequence {found}, but this node has vouched for everything \
-         up to {vouched}: the log is damaged or the folder was put back to an older state"
+        "the write-ahead log ends at sequence {found}, but this node has acknowledged writes up to \
+         {vouched}: the log is damaged, or the data directory was rolled back"
     )]
     RolledBack {
         /// The last sequence number in the database.
@@ -89,7 +89,7 @@ pub enum StoreError {
         reason: String,
     },
     /// The node's own record in the folder cannot be understood.
-    #[error("the node's identity in the data folder is damaged: {0}")]
+    #[error("the node's identity in the data directory is damaged: {0}")]
     Identity(&'static str),
     /// RocksDB failed.
     #[error("RocksDB: {0}")]

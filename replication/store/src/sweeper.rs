@@ -49,7 +49,7 @@ impl Sweeper {
             drop(sender);
             db.cancel_all_background_work(true);
             if thread.join().is_err() {
-                tracing::warn!("the thread that gives space back has failed");
+                tracing::warn!("the thread that reclaims disk space has failed");
             }
         }
     }
@@ -64,6 +64,6 @@ fn run(db: &DB, parts: &Receiver<Part>) {
         options.set_exclusive_manual_compaction(false);
         db.compact_range_cf_opt(log, Some(first), Some(last), &options);
         let queue = first.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
-        tracing::info!(queue, took = ?began.elapsed(), "space of settled messages was given back");
+        tracing::info!(queue, took = ?began.elapsed(), "reclaimed the disk space of settled messages");
     }
 }

@@ -130,7 +130,7 @@ fn a_folder_serves_one_process_node_and_cluster() {
     drop(database);
 
     let error = open(folder.path(), &Options::new("b")).err().unwrap();
-    assert!(error.to_string().contains("holds the data of node 'a', but this node is called 'b'"), "{error}");
+    assert!(error.to_string().contains("holds the data of node 'a', but this node is named 'b'"), "{error}");
     assert_eq!(start(folder.path()).cluster().unwrap(), Some(ClusterId(5)));
 }
 

@@ -86,7 +86,7 @@ impl World {
         } = effects;
         // Damaged entries that no replica can restore any more are reported as lost (§5.4).
         let rots = self.rots();
-        for (queue, alarm) in alarms.into_iter().filter(|(_, alarm)| !(rots && alarm.ends_with("copy is damaged"))) {
+        for (queue, alarm) in alarms.into_iter().filter(|(_, alarm)| !(rots && alarm.ends_with("replica is damaged"))) {
             self.oracle.fail(|| format!("{queue:?} at {process:?}: {alarm}"));
         }
         // This comes first, as these writes may release what was committed.

@@ -51,7 +51,7 @@ pub(super) async fn drop_owned(broker: Arc<dyn Broker>, mut proposals: JoinSet<A
         match broker.propose(events::BROKER, Command::DropOwned { owner }).await {
             Ok(_) => return,
             Err(ProposalError::Refused(refusal)) => {
-                warn!(%refusal, "exclusive queues of a closed connection stay");
+                warn!(%refusal, "cannot delete the exclusive queues of a closed connection");
                 return;
             }
             Err(ProposalError::Unavailable(why)) => {

@@ -229,7 +229,7 @@ where
         Refused::Gone => return,
         Refused::Closed => out.arguments(0, &connection::CloseOk),
         Refused::Header => {
-            debug!("not a protocol header of AMQP 0-9-1");
+            debug!("invalid AMQP 0-9-1 protocol header");
             out.raw(&PROTOCOL_HEADER);
         }
         Refused::Fault(fault) => {
@@ -347,9 +347,7 @@ async fn authenticate(
                     server.tell_login(&user.name, mechanism, &caller, None);
                     return Ok(user);
                 }
-                Ok(user) => {
-                    (user.name, "it may connect from the node's own machine only (users.loopback-only)".to_owned())
-                }
+                Ok(user) => (user.name, "the user may only connect from localhost (users.loopback-only)".to_owned()),
             }
         }
     };

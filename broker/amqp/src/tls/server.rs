@@ -36,7 +36,7 @@ impl Server {
     /// A file is missing or invalid, or key and certificate do not match. The error names the file.
     pub fn new(told: TlsConfig) -> io::Result<Self> {
         let (Some(certificate), Some(key)) = (told.certificate, told.key) else {
-            return Err(warren_tls::invalid("tls.certificate and tls.key are needed"));
+            return Err(warren_tls::invalid("tls.certificate and tls.key are required"));
         };
         let clients = match told.client_certificates {
             ClientCertificates::Ignored => None,

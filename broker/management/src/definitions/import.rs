@@ -97,7 +97,7 @@ impl Draft {
         let parsed: Value = serde_json::from_str(&text)
             .map_err(|error| ApiError::bad_request(format!("failed_to_parse_json: {error}")))?;
         let Value::Object(mut all) = parsed else {
-            return Err(ApiError::bad_request("failed_to_parse_json: definitions are an object"));
+            return Err(ApiError::bad_request("failed_to_parse_json: expected an object"));
         };
         let trial = cluster.catalog().clone();
         let policies = policy_set(&trial);
@@ -192,7 +192,7 @@ impl Draft {
                 }
             }
             Err(refusal @ Refusal::Inequivalent(_)) => {
-                let says = format!("it is there already and stays as it is: {refusal}");
+                let says = format!("already exists and is left unchanged: {refusal}");
                 self.note(place, vec![Remark::of(says)]);
             }
             Err(refusal) => self.wrong(place, &refusal.to_string()),
@@ -255,7 +255,7 @@ impl Draft {
             return;
         }
         if self.trial.version() < 2 {
-            let says = "it can be set when all nodes run this version of Warren".to_owned();
+            let says = "skipped: requires all nodes to run this version of Warren".to_owned();
             return self.note(place, vec![Remark::of(says)]);
         }
         let key = parameters::global_key(name);
@@ -410,7 +410,7 @@ impl Draft {
             false => self.trial.exchange(&vhost, &destination).is_ok(),
         };
         if !is_there || self.trial.exchange(&vhost, source).is_err() {
-            self.note(place, vec![Remark::of("it is passed over: one of its ends is not there".to_owned())]);
+            self.note(place, vec![Remark::of("skipped: the source or destination does not exist".to_owned())]);
             return Ok(());
         }
         let bind = Bind {

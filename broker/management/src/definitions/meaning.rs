@@ -16,29 +16,33 @@ pub(super) fn of_policy(definition: &Definition, policy: &Policy) -> Vec<(String
                     warren_policy::Mode::PrimaryBackup(settings) => settings.nodes.join(", "),
                 });
                 let replicas = replicas.unwrap_or_default();
-                format!("copies on {replicas}: a confirm means that all of them that are in sync have the message on disk")
+                format!("replicas on {replicas}: a confirm means that all in-sync replicas have the message on disk")
             }
             ("ha-params", _) => "see ha-mode".to_owned(),
             ("ha-sync-mode", "manual") => {
-                "a node without a copy waits for `warren queues sync`; the queue serves meanwhile".to_owned()
-            }
-            ("ha-sync-mode", _) => "copies are made while the queue serves".to_owned(),
-            ("ha-promote-on-failure", "always") => {
-                "if nobody who has everything comes back, the copy with the most takes over, and it is told what may be missing"
+                "a new mirror waits for `warren queues sync`; the queue stays available while it synchronizes"
                     .to_owned()
             }
-            ("ha-promote-on-failure", _) => "only a copy that has everything takes over".to_owned(),
-            ("ha-promote-on-shutdown", "always") => {
-                "when its leader's node is stopped, the copy with the most takes over at once".to_owned()
+            ("ha-sync-mode", _) => "mirrors synchronize while the queue stays available".to_owned(),
+            ("ha-promote-on-failure", "always") => {
+                "if no in-sync replica returns, the most up-to-date replica takes over, and the possible \
+                 loss is reported"
+                    .to_owned()
             }
-            ("ha-promote-on-shutdown", _) => "a node that is stopped hands over to a copy that has everything".to_owned(),
+            ("ha-promote-on-failure", _) => "only an in-sync replica takes over".to_owned(),
+            ("ha-promote-on-shutdown", "always") => {
+                "when the leader's node is stopped, the most up-to-date replica takes over immediately".to_owned()
+            }
+            ("ha-promote-on-shutdown", _) => {
+                "a stopping node transfers leadership only to an in-sync replica".to_owned()
+            }
             _ => continue,
         };
         notes.push((key.clone(), became));
     }
     let known: Vec<String> = notes.iter().map(|(key, _)| key.clone()).collect();
     let nothing = idle(definition).filter(|(key, _)| !known.iter().any(|known| known == key));
-    let nothing = nothing.map(|(key, reason)| (key.to_owned(), format!("changes nothing: {reason}")));
+    let nothing = nothing.map(|(key, reason)| (key.to_owned(), format!("has no effect: {reason}")));
     notes.extend(nothing.collect::<Vec<_>>());
     notes
 }
@@ -46,9 +50,11 @@ pub(super) fn of_policy(definition: &Definition, policy: &Policy) -> Vec<(String
 /// What an argument of a queue means in Warren, if that differs.
 pub(super) fn of_argument(name: &str, value: &Value) -> Option<&'static str> {
     Some(match (name, value.as_str()) {
-        ("x-queue-mode", Some("lazy")) => "every queue keeps its messages on disk, and few of them in memory",
-        ("x-queue-version", _) => "all queues are stored in one way",
-        ("x-queue-type", Some("quorum")) => "a mirrored queue that confirms as quorum queues do, and counts deliveries",
+        ("x-queue-mode", Some("lazy")) => "every queue stores its messages on disk and keeps few of them in memory",
+        ("x-queue-version", _) => "all queues use the same storage format",
+        ("x-queue-type", Some("quorum")) => {
+            "a mirrored queue with the confirm semantics and delivery counts of a quorum queue"
+        }
         _ => return None,
     })
 }

@@ -97,10 +97,20 @@ fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
 /// How far the queues that this node leads are behind, if its site is a standby.
 fn standby(registry: &mut Registry, api: &Api) {
     let Some(lag) = super::standby::lag_here(api) else { return };
-    gauge(registry, "standby_lag_messages", "Messages of the active site that are not here", lag.messages);
-    gauge(registry, "standby_lag_acknowledgements", "Messages that are settled there only", lag.acknowledgements);
-    gauge(registry, "standby_lag_age_seconds", "Time since both sites were compared", lag.age / 1_000);
-    gauge(registry, "standby_unknown_queues", "Queues that could not be compared then", lag.unknown);
+    gauge(
+        registry,
+        "standby_lag_messages",
+        "Messages at the active site that are not yet replicated to this standby",
+        lag.messages,
+    );
+    gauge(
+        registry,
+        "standby_lag_acknowledgements",
+        "Acknowledgements at the active site that are not yet replicated to this standby",
+        lag.acknowledgements,
+    );
+    gauge(registry, "standby_lag_age_seconds", "Time since the two sites were last compared", lag.age / 1_000);
+    gauge(registry, "standby_unknown_queues", "Queues that could not be compared in the last comparison", lag.unknown);
 }
 
 fn node(registry: &mut Registry, api: &Api) {
@@ -110,26 +120,31 @@ fn node(registry: &mut Registry, api: &Api) {
     gauge(registry, "connections", "Open client connections", connections);
     gauge(registry, "channels", "Open channels", channels);
     clients(registry, &tally);
-    gauge(registry, "links_up", "Nodes that a peer link is up to", links_up);
+    gauge(registry, "links_up", "Number of connected peer nodes", links_up);
     let lease = Gauge::<f64, AtomicU64>::default();
     lease.set(lease_left as f64 / 1e6);
     registry.register_with_unit(
         "lease_left",
-        "How long the node goes on serving without hearing from the others",
+        "Time until the node's lease expires unless it is renewed",
         Unit::Seconds,
         lease,
     );
     registry.register_collector(Box::new(Commits(commits)));
     for (name, help, bytes) in [
-        ("memory_used_bytes", "Resident memory as the memory alarm sees it", resources.memory_used),
+        ("memory_used_bytes", "Resident memory, as measured for the memory alarm", resources.memory_used),
         ("memory_limit_bytes", "Resident memory above which publishers are blocked", resources.memory_limit),
-        ("disk_free_bytes", "Free space on the data folder's disk", resources.disk_free),
+        ("disk_free_bytes", "Free space on the disk of the data directory", resources.disk_free),
         ("disk_free_limit_bytes", "Free space below which publishers are blocked", resources.disk_free_limit),
     ] {
         gauge(registry, name, help, bytes);
     }
     if let Some(in_force) = policy_file {
-        gauge(registry, "policy_file_in_force", "1 if the node's policy file is what is in force", in_force.into());
+        gauge(
+            registry,
+            "policy_file_in_force",
+            "1 if the node's policy file matches the policies in effect",
+            in_force.into(),
+        );
     }
     let (alive, alarms, leader) = (Gauges::default(), Gauges::default(), Gauges::default());
     for row in api.cluster.nodes() {
@@ -143,10 +158,11 @@ fn node(registry: &mut Registry, api: &Api) {
         }
     }
     registry.register("node_alive", "1 if the node is up", alive);
-    registry.register("node_leads_catalog", "1 if the node leads the catalog", leader);
+    registry.register("node_leads_catalog", "1 if the node is the catalog leader", leader);
     registry.register(
         "node_alarm",
-        "Alarms: memory and disk hold back publishers everywhere, max-lag those of its queues, others nobody",
+        "Active alarms: memory and disk block all publishers, max-lag delays confirms of its queues, others \
+         block none",
         alarms,
     );
     let outage = api.cluster.outage().is_some();
@@ -157,11 +173,11 @@ fn node(registry: &mut Registry, api: &Api) {
         let down = if outage { total } else { catalog.down().len() as u64 };
         (down, total, catalog.unclean_takeovers())
     };
-    gauge(registry, "cluster_queues", "Queues of the cluster", total);
-    gauge(registry, "cluster_queues_down", "Queues of the cluster that serve nobody", down);
+    gauge(registry, "cluster_queues", "Queues in the cluster", total);
+    gauge(registry, "cluster_queues_down", "Unavailable queues in the cluster", down);
     registry.register(
         "cluster_unclean_takeovers",
-        "Takeovers of queues after which confirmed messages may be missing",
+        "Unclean takeovers, after which confirmed messages may be missing",
         ConstCounter::new(unclean),
     );
 }
@@ -169,19 +185,23 @@ fn node(registry: &mut Registry, api: &Api) {
 /// What this node's clients did, no matter which nodes lead their queues.
 fn clients(registry: &mut Registry, tally: &Tally) {
     for (name, help, total) in [
-        ("connections_opened", "Client connections that came to an open vhost", tally.connections),
-        ("connections_closed", "Client connections that ended after that", tally.connections_closed),
+        ("connections_opened", "Client connections opened", tally.connections),
+        ("connections_closed", "Client connections closed", tally.connections_closed),
         ("channels_opened", "Channels opened", tally.channels),
         ("channels_closed", "Channels closed", tally.channels_closed),
-        ("consumers_created", "Consumers made by clients of this node", tally.consumers),
-        ("client_messages_published", "Messages that clients of this node published", tally.published),
+        ("consumers_created", "Consumers created by clients of this node", tally.consumers),
+        ("client_messages_published", "Messages published by clients of this node", tally.published),
         ("client_messages_confirmed", "Publishes confirmed to clients of this node", tally.confirmed),
-        ("client_messages_nacked", "Publishes refused to clients of this node", tally.nacked),
+        ("client_messages_nacked", "Publishes nacked to clients of this node", tally.nacked),
         ("client_messages_returned", "Mandatory messages returned to clients of this node", tally.returned),
-        ("client_messages_delivered", "Messages handed to clients of this node", tally.delivered),
-        ("client_messages_redelivered", "Those that may have been delivered before", tally.redelivered),
-        ("client_messages_acked", "Messages that clients of this node acknowledged or rejected", tally.acked),
-        ("client_messages_requeued", "Messages that clients of this node gave back", tally.requeued),
+        ("client_messages_delivered", "Messages delivered to clients of this node", tally.delivered),
+        (
+            "client_messages_redelivered",
+            "Messages delivered to clients of this node with the redelivered flag",
+            tally.redelivered,
+        ),
+        ("client_messages_acked", "Messages acknowledged or rejected by clients of this node", tally.acked),
+        ("client_messages_requeued", "Messages requeued by clients of this node", tally.requeued),
     ] {
         registry.register(name, help, ConstCounter::new(total));
     }
@@ -192,21 +212,31 @@ fn queues(registry: &mut Registry, api: &Api, statuses: &[QueueStatus], led: &[&
     let damaged = statuses.iter().filter_map(|status| Some((status.queue, status.damage?)));
     // A copy that only lacks what had not reached the disk yet is not damaged (§5.7).
     let damaged: Vec<_> = damaged.filter(|(_, damage)| !damage.unsynced).collect();
-    gauge(registry, "queue_copies", "Queues that the node has a copy of", copies);
-    gauge(registry, "queue_copies_damaged", "Those that the node cannot read all of", damaged.len() as u64);
-    gauge(registry, "queues_led", "Queues that the node leads", led.len() as u64);
+    gauge(registry, "queue_copies", "Queue replicas on this node", copies);
+    gauge(registry, "queue_copies_damaged", "Damaged queue replicas on this node", damaged.len() as u64);
+    gauge(registry, "queues_led", "Queues led by this node", led.len() as u64);
     let paused = led.iter().filter(|status| status.state.0 != "running").count();
-    gauge(registry, "queues_led_not_running", "Queues led here that wait for something", paused as u64);
+    gauge(
+        registry,
+        "queues_led_not_running",
+        "Queues led by this node that are not in the running state",
+        paused as u64,
+    );
     let sum = |of: fn(&QueueStatus) -> u64| led.iter().map(|status| of(status)).sum::<u64>();
-    gauge(registry, "messages_ready", "Messages ready in queues led here", sum(|status| status.ready));
-    gauge(registry, "messages_unacked", "Messages delivered and not acknowledged", sum(|status| status.unacked));
-    gauge(registry, "messages_bytes", "Bytes of messages in queues led here", sum(|status| status.bytes));
+    gauge(registry, "messages_ready", "Ready messages in queues led by this node", sum(|status| status.ready));
+    gauge(
+        registry,
+        "messages_unacked",
+        "Unacknowledged messages in queues led by this node",
+        sum(|status| status.unacked),
+    );
+    gauge(registry, "messages_bytes", "Size of the messages in queues led by this node", sum(|status| status.bytes));
     let totals = api.sampler.totals();
     let [published, delivered, settled] = [0, 1, 2].map(|nth| totals.iter().map(|kind| kind[nth]).sum::<u64>());
     for (name, help, total) in [
-        ("messages_published", "Messages committed to queues led here", published),
-        ("messages_delivered", "Messages handed out by queues led here", delivered),
-        ("messages_settled", "Messages gone for good from queues led here", settled),
+        ("messages_published", "Messages committed to queues led by this node", published),
+        ("messages_delivered", "Messages delivered by queues led by this node", delivered),
+        ("messages_settled", "Messages permanently removed from queues led by this node", settled),
     ] {
         registry.register(name, help, ConstCounter::new(total));
     }
@@ -249,25 +279,33 @@ fn queues(registry: &mut Registry, api: &Api, statuses: &[QueueStatus], led: &[&
         }
         rate.get_or_create(&labels).set(api.sampler.rates(status.queue).publish);
     }
-    let help = "First entry of the queue's copy on the node that cannot be read, if there is one; 0: its checkpoint";
+    let help = "First unreadable log entry of the queue's replica on this node, if any; 0 means the checkpoint";
     registry.register("queue_damaged_entry", help, damaged_entry);
     registry.register("queue_messages_ready", "Messages ready in the queue", ready);
-    registry.register("queue_messages_unacked", "Messages of the queue delivered and not acknowledged", unacked);
+    registry.register("queue_messages_unacked", "Unacknowledged messages in the queue", unacked);
     registry.register("queue_consumers", "Consumers of the queue on all nodes", consumers);
-    registry.register("queue_bytes", "Bytes of the queue's messages", bytes);
-    registry.register("queue_in_sync", "Replicas of the queue that are in sync, its leader included", in_sync);
+    registry.register("queue_bytes", "Size of the messages in the queue", bytes);
+    registry.register("queue_in_sync", "In-sync replicas of the queue, including the leader", in_sync);
     for (name, help, family) in [
-        ("queue_messages_published", "Messages committed to the queue since its leader leads it", published),
-        ("queue_messages_delivered", "Messages handed out since its leader leads it", delivered),
-        ("queue_messages_settled", "Messages gone for good since its leader leads it", settled),
+        ("queue_messages_published", "Messages committed to the queue since the last leader change", published),
+        ("queue_messages_delivered", "Messages delivered since the last leader change", delivered),
+        ("queue_messages_settled", "Messages permanently removed since the last leader change", settled),
     ] {
         registry.register(name, help, family);
     }
-    registry.register("queue_backup_lag_messages", "Confirmed messages that a trailing backup lacks", behind_messages);
-    registry.register("queue_backup_lag_bytes", "Bytes of log confirmed that a trailing backup lacks", behind_bytes);
-    let help = "Since the oldest message was confirmed that a trailing backup lacks";
+    registry.register(
+        "queue_backup_lag_messages",
+        "Confirmed messages not yet replicated to an asynchronous backup",
+        behind_messages,
+    );
+    registry.register(
+        "queue_backup_lag_bytes",
+        "Confirmed log bytes not yet replicated to an asynchronous backup",
+        behind_bytes,
+    );
+    let help = "Age of the oldest confirmed message not yet replicated to an asynchronous backup";
     registry.register_with_unit("queue_backup_lag", help, Unit::Seconds, behind_seconds);
-    registry.register("queue_publish_rate", "Messages published to the queue a second", rate);
+    registry.register("queue_publish_rate", "Messages published to the queue per second", rate);
 }
 
 fn process(registry: &mut Registry) {
@@ -278,7 +316,7 @@ fn process(registry: &mut Registry) {
         gauge(registry, "process_open_files", "Open files and sockets of the node's process", files as u64);
     }
     let limit = descriptors::limit() as u64;
-    gauge(registry, "process_open_files_limit", "How many the system lets it open", limit);
+    gauge(registry, "process_open_files_limit", "Open file limit of the node's process", limit);
 }
 
 /// Resident memory of this process, if the system reports it.
@@ -297,7 +335,7 @@ impl Collector for Commits {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let mut metric = encoder.encode_descriptor(
             "commit",
-            "Time that a group commit with its fsync took",
+            "Duration of a group commit, including its fsync",
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;

@@ -26,8 +26,8 @@ const OBJECTS: usize = 10_000;
 
 /// Query parameters of `/metrics/detailed`. Both may occur several times.
 pub(crate) const DETAILED: &[Field] = &[
-    may("family", Kind::Text, "a family of metrics, such as queue_coarse_metrics; may come several times"),
-    may("vhost", Kind::Text, "only queues of this virtual host; may come several times"),
+    may("family", Kind::Text, "a metric family, such as queue_coarse_metrics; repeatable"),
+    may("vhost", Kind::Text, "only queues in this virtual host; repeatable"),
 ];
 
 /// Which metrics a request asks for.
@@ -105,25 +105,25 @@ type Known<T> = (&'static str, &'static str, &'static str, MetricType, fn(&T) ->
 /// Metrics of queues. All types have those of Raft, because every queue is a replicated log.
 const QUEUES: [Known<QueueStatus>; 17] = [
     ("queue_coarse_metrics", "queue_messages_ready", "Messages ready", Gauge, |it| it.ready),
-    ("queue_coarse_metrics", "queue_messages_unacked", "Messages delivered, not acknowledged", Gauge, |it| it.unacked),
+    ("queue_coarse_metrics", "queue_messages_unacked", "Unacknowledged messages", Gauge, |it| it.unacked),
     ("queue_coarse_metrics", "queue_messages", "Ready and unacknowledged messages", Gauge, |it| it.ready + it.unacked),
     ("queue_consumer_count queue_metrics", "queue_consumers", "Consumers", Gauge, |it| it.consumers.into()),
-    ("queue_metrics", "queue_messages_persistent", "Messages on disk: all", Gauge, |it| it.ready + it.unacked),
+    ("queue_metrics", "queue_messages_persistent", "Persistent messages (all)", Gauge, |it| it.ready + it.unacked),
     ("queue_metrics", "queue_messages_bytes", "Bytes of messages", Gauge, |it| it.bytes),
-    ("queue_metrics", "queue_messages_persistent_bytes", "Bytes of messages on disk: all", Gauge, |it| it.bytes),
+    ("queue_metrics", "queue_messages_persistent_bytes", "Bytes of persistent messages (all)", Gauge, |it| it.bytes),
     ("queue_metrics", "queue_messages_ready_bytes", "Bytes of ready messages", Gauge, ready_bytes),
     ("queue_metrics", "queue_messages_unacked_bytes", "Bytes of unacknowledged messages", Gauge, |it| {
         it.bytes - ready_bytes(it)
     }),
     ("queue_metrics", "queue_disk_writes", "Messages written to disk", Counter, |it| it.totals.published),
     ("ra_metrics", "raft_log_commit_index", "Last committed entry of the log", Gauge, |it| it.log.2),
-    ("ra_metrics", "raft_log_last_applied_index", "Last entry that the queue shows", Gauge, |it| it.log.2),
+    ("ra_metrics", "raft_log_last_applied_index", "Last applied log entry", Gauge, |it| it.log.2),
     ("ra_metrics", "raft_log_last_written_index", "Last entry on the leader's disk", Gauge, |it| it.log.1),
-    ("ra_metrics", "raft_log_snapshot_index", "Last entry that only the checkpoint has", Gauge, |it| it.checkpoint),
+    ("ra_metrics", "raft_log_snapshot_index", "Last log entry covered by the checkpoint", Gauge, |it| it.checkpoint),
     // The names of the same metrics since RabbitMQ 4.2.
-    ("ra_metrics", "raft_snapshot_index", "The same as raft_log_snapshot_index", Gauge, |it| it.checkpoint),
-    ("ra_metrics", "raft_commit_index", "The same as raft_log_commit_index", Gauge, |it| it.log.2),
-    ("ra_metrics", "raft_last_written_index", "The same as raft_log_last_written_index", Gauge, |it| it.log.1),
+    ("ra_metrics", "raft_snapshot_index", "Alias of raft_log_snapshot_index", Gauge, |it| it.checkpoint),
+    ("ra_metrics", "raft_commit_index", "Alias of raft_log_commit_index", Gauge, |it| it.log.2),
+    ("ra_metrics", "raft_last_written_index", "Alias of raft_log_last_written_index", Gauge, |it| it.log.1),
 ];
 
 /// The leader knows only the bytes of all messages: the share of the ready ones is an estimate.
@@ -137,45 +137,69 @@ fn ready_bytes(status: &QueueStatus) -> u64 {
 const CLIENTS: [Known<Tally>; 11] = [
     ("channel_exchange_metrics", "channel_messages_published", "Messages published", Counter, |it| it.published),
     ("channel_exchange_metrics", "channel_messages_confirmed", "Publishes confirmed", Counter, |it| it.confirmed),
-    ("channel_exchange_metrics", "channel_messages_unroutable_returned", "Messages returned", Counter, |it| {
-        it.returned
-    }),
-    ("channel_exchange_metrics", "channel_messages_unroutable_dropped", "Messages for nobody", Counter, |it| {
+    (
+        "channel_exchange_metrics",
+        "channel_messages_unroutable_returned",
+        "Unroutable messages returned",
+        Counter,
+        |it| it.returned,
+    ),
+    ("channel_exchange_metrics", "channel_messages_unroutable_dropped", "Unroutable messages dropped", Counter, |it| {
         it.dropped
     }),
-    ("channel_queue_metrics", "channel_get_ack", "Messages got, to be acknowledged", Counter, |it| {
-        it.got - it.got_no_ack
-    }),
-    ("channel_queue_metrics", "channel_get", "Messages got without that", Counter, |it| it.got_no_ack),
-    ("channel_queue_metrics", "channel_get_empty", "Times that there was nothing to get", Counter, |it| it.got_nothing),
+    (
+        "channel_queue_metrics",
+        "channel_get_ack",
+        "Messages fetched with basic.get, manual acknowledgement",
+        Counter,
+        |it| it.got - it.got_no_ack,
+    ),
+    (
+        "channel_queue_metrics",
+        "channel_get",
+        "Messages fetched with basic.get, automatic acknowledgement",
+        Counter,
+        |it| it.got_no_ack,
+    ),
+    ("channel_queue_metrics", "channel_get_empty", "basic.get calls on an empty queue", Counter, |it| it.got_nothing),
     (
         "channel_queue_metrics",
         "channel_messages_delivered_ack",
-        "Messages delivered, to be acknowledged",
+        "Messages delivered, manual acknowledgement",
         Counter,
         |it| it.delivered - it.delivered_no_ack - it.got,
     ),
-    ("channel_queue_metrics", "channel_messages_delivered", "Messages delivered without that", Counter, |it| {
-        it.delivered_no_ack
-    }),
-    ("channel_queue_metrics", "channel_messages_redelivered", "Messages delivered again", Counter, |it| it.redelivered),
+    (
+        "channel_queue_metrics",
+        "channel_messages_delivered",
+        "Messages delivered, automatic acknowledgement",
+        Counter,
+        |it| it.delivered_no_ack,
+    ),
+    ("channel_queue_metrics", "channel_messages_redelivered", "Messages redelivered", Counter, |it| it.redelivered),
     ("channel_queue_metrics", "channel_messages_acked", "Messages acknowledged", Counter, |it| it.acked),
 ];
 
 /// Metrics of the current state of each channel.
 const CHANNELS: [Known<ChannelReport>; 7] = [
     ("channel_metrics", "channel_consumers", "Consumers", Gauge, |it| it.consumers.len() as u64),
-    ("channel_metrics", "channel_messages_unacked", "Messages that the client holds", Gauge, |it| it.unacked),
-    ("channel_metrics", "channel_messages_unconfirmed", "Publishes not confirmed yet", Gauge, |it| it.unconfirmed),
-    ("channel_metrics", "channel_messages_uncommitted", "Publishes of the transaction", Gauge, |it| it.uncommitted.0),
-    ("channel_metrics", "channel_acks_uncommitted", "Its acknowledgements", Gauge, |it| it.uncommitted.1),
-    ("channel_metrics", "consumer_prefetch", "Prefetch of each new consumer", Gauge, |it| it.prefetch.into()),
-    ("channel_metrics", "channel_prefetch", "Prefetch of the channel", Gauge, |it| it.channel_prefetch.into()),
+    ("channel_metrics", "channel_messages_unacked", "Unacknowledged messages", Gauge, |it| it.unacked),
+    ("channel_metrics", "channel_messages_unconfirmed", "Unconfirmed publishes", Gauge, |it| it.unconfirmed),
+    ("channel_metrics", "channel_messages_uncommitted", "Publishes in an uncommitted transaction", Gauge, |it| {
+        it.uncommitted.0
+    }),
+    ("channel_metrics", "channel_acks_uncommitted", "Acknowledgements in an uncommitted transaction", Gauge, |it| {
+        it.uncommitted.1
+    }),
+    ("channel_metrics", "consumer_prefetch", "Prefetch limit for each new consumer", Gauge, |it| it.prefetch.into()),
+    ("channel_metrics", "channel_prefetch", "Prefetch limit of the channel", Gauge, |it| it.channel_prefetch.into()),
 ];
 
 const CONNECTIONS: [Known<ConnectionReport>; 3] = [
-    ("connection_coarse_metrics", "connection_incoming_bytes", "Octets from the client", Counter, |it| it.received),
-    ("connection_coarse_metrics", "connection_outgoing_bytes", "Octets to the client", Counter, |it| it.sent),
+    ("connection_coarse_metrics", "connection_incoming_bytes", "Bytes received from the client", Counter, |it| {
+        it.received
+    }),
+    ("connection_coarse_metrics", "connection_outgoing_bytes", "Bytes sent to the client", Counter, |it| it.sent),
     ("connection_metrics", "connection_channels", "Open channels", Gauge, |it| it.channels.len() as u64),
 ];
 
@@ -185,26 +209,34 @@ type Labelled<T> = (&'static str, &'static str, fn(&T) -> u64);
 /// Counters of what clients did, by protocol. There is only one.
 const PROTOCOLS: [Labelled<Tally>; 8] = [
     ("global_messages_received", "Messages published", |it| it.published),
-    ("global_messages_received_confirm", "Messages published that are to be confirmed", |it| it.to_confirm),
+    ("global_messages_received_confirm", "Messages published in confirm mode", |it| it.to_confirm),
     ("global_messages_confirmed", "Publishes confirmed", |it| it.confirmed),
-    ("global_messages_routed", "Queues that messages reached", |it| it.routed),
-    ("global_messages_unroutable_returned", "Messages returned", |it| it.returned),
-    ("global_messages_unroutable_dropped", "Messages for nobody", |it| it.dropped),
+    ("global_messages_routed", "Messages routed to queues, counted once per queue", |it| it.routed),
+    ("global_messages_unroutable_returned", "Unroutable messages returned", |it| it.returned),
+    ("global_messages_unroutable_dropped", "Unroutable messages dropped", |it| it.dropped),
     // Counted by channels, because queues cannot tell the two apart.
-    ("global_messages_delivered_get_manual_ack", "Messages got, to be acknowledged", |it| it.got - it.got_no_ack),
-    ("global_messages_delivered_get_auto_ack", "Messages got without that", |it| it.got_no_ack),
+    ("global_messages_delivered_get_manual_ack", "Messages fetched with basic.get, manual acknowledgement", |it| {
+        it.got - it.got_no_ack
+    }),
+    ("global_messages_delivered_get_auto_ack", "Messages fetched with basic.get, automatic acknowledgement", |it| {
+        it.got_no_ack
+    }),
 ];
 
 /// Counters of what queues did, by queue type, from
 /// [`Sampler::totals`](crate::sampler::Sampler::totals).
 const TYPES: [Labelled<[u64; COUNTERS]>; 6] = [
     ("global_messages_delivered", "Messages delivered to consumers", |it| it[1].saturating_sub(it[4])),
-    ("global_messages_delivered_consume_auto_ack", "Those without acknowledgement", |it| it[3]),
-    ("global_messages_delivered_consume_manual_ack", "Those to be acknowledged", |it| {
+    (
+        "global_messages_delivered_consume_auto_ack",
+        "Messages delivered to consumers, automatic acknowledgement",
+        |it| it[3],
+    ),
+    ("global_messages_delivered_consume_manual_ack", "Messages delivered to consumers, manual acknowledgement", |it| {
         it[1].saturating_sub(it[3] + it[4])
     }),
-    ("global_messages_get_empty", "Times that there was nothing to get", |it| it[5]),
-    ("global_messages_redelivered", "Messages delivered again", |it| it[6]),
+    ("global_messages_get_empty", "basic.get calls on an empty queue", |it| it[5]),
+    ("global_messages_redelivered", "Messages redelivered", |it| it[6]),
     ("global_messages_acknowledged", "Messages acknowledged", |it| it[7]),
 ];
 
@@ -254,14 +286,14 @@ pub(super) fn identity(registry: &mut Registry, api: &Api, scope: &Scope) {
         text("prometheus_client_version", env!("CARGO_PKG_VERSION")),
         text("erlang_version", "none"),
     ];
-    metrics.add("build_info", "RabbitMQ's version whose behaviour clients meet", Unknown, vec![(build, 1.0)]);
+    metrics.add("build_info", "The RabbitMQ version that this node is compatible with", Unknown, vec![(build, 1.0)]);
     let identity = vec![
         text("rabbitmq_node", api.cluster.name()),
         text("rabbitmq_cluster", &parameters::cluster_name(api)),
         text("rabbitmq_cluster_permanent_id", &parameters::cluster_id(&api.cluster.catalog())),
         text("rabbitmq_endpoint", scope.name()),
     ];
-    metrics.add("identity_info", "The node and its cluster", Unknown, vec![(identity, 1.0)]);
+    metrics.add("identity_info", "Node and cluster identity", Unknown, vec![(identity, 1.0)]);
 }
 
 /// All metrics except those of the whole cluster. `led` are the queues that the node leads.
@@ -287,8 +319,8 @@ pub(super) async fn register(registry: &mut Registry, api: &Api, scope: &Scope, 
     for (name, help, open) in [
         ("connections", "Open connections", numbers.connections),
         ("channels", "Open channels", numbers.channels),
-        ("consumers", "Consumers of clients of this node", numbers.consumers),
-        ("queues", "Queues led here", led.len() as u64),
+        ("consumers", "Consumers on this node", numbers.consumers),
+        ("queues", "Queues led by this node", led.len() as u64),
     ] {
         metrics.one("-", name, help, Gauge, open as f64);
     }
@@ -321,7 +353,7 @@ fn node(metrics: &mut Metrics<'_>, api: &Api, numbers: &Numbers) {
         ("channels_opened", "Channels opened", tally.channels),
         ("channels_closed", "Channels closed", tally.channels_closed),
         ("queues_declared", "Queues declared", tally.queues_declared),
-        ("queues_created", "Queues made by that", tally.queues_created),
+        ("queues_created", "Queues created", tally.queues_created),
         ("queues_deleted", "Queues deleted", tally.queues_deleted),
     ] {
         metrics.one("connection_churn_metrics", name, help, Counter, total as f64);
@@ -329,23 +361,34 @@ fn node(metrics: &mut Metrics<'_>, api: &Api, numbers: &Numbers) {
     let files = descriptors::open().unwrap_or_default() as u64;
     for (family, name, help, value) in [
         ("node_coarse_metrics", "process_open_fds", "Open files and sockets", files),
-        ("node_coarse_metrics", "process_open_tcp_sockets", "Sockets of clients", numbers.connections),
+        ("node_coarse_metrics", "process_open_tcp_sockets", "Open client sockets", numbers.connections),
         ("node_coarse_metrics", "process_resident_memory_bytes", "Resident memory", resources.memory_used),
-        ("node_coarse_metrics", "disk_space_available_bytes", "Free space for data", resources.disk_free),
-        ("node_metrics", "process_max_fds", "Files and sockets that may be open", descriptors::limit() as u64),
-        ("node_metrics", "process_max_tcp_sockets", "Sockets that clients may have", numbers.most_connections),
-        ("node_metrics", "resident_memory_limit_bytes", "Memory alarm above it", resources.memory_limit),
-        ("node_metrics", "disk_space_available_limit_bytes", "Disk alarm below it", resources.disk_free_limit),
-        ("node_metrics", "erlang_uptime_seconds", "Since the node began", numbers.uptime.as_secs()),
+        ("node_coarse_metrics", "disk_space_available_bytes", "Free disk space for data", resources.disk_free),
+        ("node_metrics", "process_max_fds", "Open file limit", descriptors::limit() as u64),
+        ("node_metrics", "process_max_tcp_sockets", "Client socket limit", numbers.most_connections),
+        ("node_metrics", "resident_memory_limit_bytes", "Memory high watermark", resources.memory_limit),
+        (
+            "node_metrics",
+            "disk_space_available_limit_bytes",
+            "Free disk space low watermark",
+            resources.disk_free_limit,
+        ),
+        ("node_metrics", "erlang_uptime_seconds", "Node uptime", numbers.uptime.as_secs()),
     ] {
         metrics.one(family, name, help, Gauge, value as f64);
     }
     let synced = commits.total as f64 / 1e6;
-    metrics.one("node_persister_metrics", "io_sync_ops", "Writes made durable", Counter, commits.commits as f64);
-    metrics.one("node_persister_metrics", "io_sync_time_seconds", "Time that they took", Counter, synced);
+    metrics.one("node_persister_metrics", "io_sync_ops", "Number of fsync operations", Counter, commits.commits as f64);
+    metrics.one(
+        "node_persister_metrics",
+        "io_sync_time_seconds",
+        "Total time spent in fsync operations",
+        Counter,
+        synced,
+    );
     let average = synced / commits.commits.max(1) as f64;
     for name in ["raft_entry_commit_latency_seconds", "raft_commit_latency_seconds"] {
-        metrics.one("ra_metrics", name, "Time that a write takes", Gauge, average);
+        metrics.one("ra_metrics", name, "Average commit latency", Gauge, average);
     }
     if matches!(metrics.scope, Scope::Sums) {
         let here = api.cluster.nodes().into_iter().find(|node| node.name == api.cluster.name());
@@ -353,7 +396,7 @@ fn node(metrics: &mut Metrics<'_>, api: &Api, numbers: &Numbers) {
         for (alarm, name, help) in [
             ("memory", "alarms_memory_used_watermark", "1 if the node has a memory alarm"),
             ("disk", "alarms_free_disk_space_watermark", "1 if the node has a disk alarm"),
-            ("files", "alarms_file_descriptor_limit", "1 if the node is short of files"),
+            ("files", "alarms_file_descriptor_limit", "1 if the node has a file descriptor alarm"),
         ] {
             let is_raised = alarms.iter().any(|raised| raised.split(':').next() == Some(alarm));
             metrics.one("-", name, help, Unknown, f64::from(u8::from(is_raised)));
@@ -369,13 +412,13 @@ fn queues(metrics: &mut Metrics<'_>, api: &Api, led: &[&QueueStatus]) {
         Some(vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())])
     };
     let epoch = |status: &QueueStatus| catalog.queue(status.queue).map_or(0, |queue| queue.assignment.epoch.0);
-    let leaders = "Leaders that queues have had";
+    let leaders = "Leader epoch of queues";
     if !scope.has_objects() {
         metrics.one("-", "raft_term", leaders, Counter, led.iter().map(|status| epoch(status)).sum::<u64>() as f64);
         let all: Vec<(Labels, &QueueStatus)> = led.iter().map(|status| (Vec::new(), *status)).collect();
         metrics.each(&QUEUES, &all);
         let published = led.iter().map(|status| status.totals.published).sum::<u64>() as f64;
-        return metrics.one("-", "queue_messages_published", "Messages that queues took", Counter, published);
+        return metrics.one("-", "queue_messages_published", "Messages published to queues", Counter, published);
     }
     let some: Vec<(Labels, &QueueStatus)> =
         led.iter().filter_map(|status| Some((labels(status)?, *status))).take(OBJECTS).collect();
@@ -392,7 +435,12 @@ fn queues(metrics: &mut Metrics<'_>, api: &Api, led: &[&QueueStatus]) {
             (labels.collect(), status.totals.published as f64)
         };
         let taken = some.iter().map(of).collect();
-        metrics.add("queue_messages_published", "Messages that the queue took, from all exchanges", Counter, taken);
+        metrics.add(
+            "queue_messages_published",
+            "Messages published to the queue through all exchanges",
+            Counter,
+            taken,
+        );
     }
 }
 
@@ -428,7 +476,7 @@ pub(super) fn cluster(registry: &mut Registry, catalog: &State, scope: &Scope) {
     let vhosts = || catalog.vhosts().filter(|(name, _)| scope.wants_vhost(name));
     if scope.wants("vhost_status") {
         let runs = vhosts().map(|(name, _)| (vec![("vhost", name.to_owned())], 1.0)).collect();
-        metrics.add("cluster_vhost_status", "1 if the virtual host runs", Gauge, runs);
+        metrics.add("cluster_vhost_status", "1 if the virtual host is running", Gauge, runs);
     }
     let exchanges = || {
         vhosts().flat_map(|(vhost, known)| {
@@ -440,7 +488,7 @@ pub(super) fn cluster(registry: &mut Registry, catalog: &State, scope: &Scope) {
     };
     if scope.wants("exchange_names") {
         let names = exchanges().map(|(_, _, labels)| (labels, 1.0)).collect();
-        metrics.add("cluster_exchange_name", "An exchange", Gauge, names);
+        metrics.add("cluster_exchange_name", "1 for each exchange", Gauge, names);
     }
     if scope.wants("exchange_bindings") {
         let mut counts = std::collections::BTreeMap::<(&str, &str), u64>::new();
@@ -449,6 +497,6 @@ pub(super) fn cluster(registry: &mut Registry, catalog: &State, scope: &Scope) {
         }
         let count = |vhost: &str, name: &str| counts.get(&(vhost, name)).copied().unwrap_or_default() as f64;
         let bound = exchanges().map(|(vhost, name, labels)| (labels, count(vhost, name))).collect();
-        metrics.add("cluster_exchange_bindings", "Bindings out of an exchange", Gauge, bound);
+        metrics.add("cluster_exchange_bindings", "Bindings with the exchange as their source", Gauge, bound);
     }
 }

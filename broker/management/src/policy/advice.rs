@@ -22,27 +22,27 @@ pub fn warnings(policies: &[Policy]) -> Vec<String> {
         let name = &policy.name;
         if durability == Durability::Memory && minimum.of(replicas) == 1 {
             warnings.push(format!(
-                "policy {name:?}: durability = \"memory\" and min-in-sync 1, so while only one node is in sync, what \
-                 it confirms may be lost with its process"
+                "policy {name:?}: durability = \"memory\" with min-in-sync 1: while only one node is in \
+                 sync, confirmed messages can be lost if it crashes"
             ));
         }
         match (replicas, minimum.of(replicas)) {
             (1, _) => warnings.push(format!(
-                "policy {name:?}: one replica, so its queues are not available while that node is down, \
-                 and are lost with its disk"
+                "policy {name:?}: one replica, so its queues are unavailable while that node is down, and \
+                 are lost if its disk fails"
             )),
             (2, minimum) => {
                 // The file does not say how many nodes keep the catalog, so this only explains what
                 // two of them would mean (§6.9).
                 warnings.push(format!(
-                    "policy {name:?}: two replicas. If the cluster has two nodes only, it cannot lose either: \
-                     the other alone is no majority of the catalog, elects nobody, and the queues stop until both \
-                     are back. A third node, which needs to hold no queues, decides which one leads"
+                    "policy {name:?}: two replicas. A two-node cluster cannot tolerate a node failure: the \
+                     remaining node is not a catalog majority, so the queues are unavailable until both \
+                     nodes are up. Add a third node, which can be a witness without queues"
                 ));
                 if minimum == 2 {
                     warnings.push(format!(
-                        "policy {name:?}: min-in-sync is 2 of 2 replicas, so nothing is confirmed while one is \
-                         down; min-in-sync = 1 goes on, on one disk"
+                        "policy {name:?}: min-in-sync is 2 of 2 replicas, so nothing is confirmed while one \
+                         is down; with min-in-sync = 1, publishing continues on one disk"
                     ));
                 }
             }
@@ -63,8 +63,8 @@ fn open_passwords(policy: &Policy) -> Vec<String> {
     let open = sites.sites.iter().filter(|site| site.credentials.is_none() && site.uris.iter().any(own));
     open.map(|site| {
         format!(
-            "policy {:?}: the URI of site {:?} holds a password; `credentials-file` or `credentials-env` keeps it \
-             out of the policy",
+            "policy {:?}: the URI of site {:?} contains a password; use `credentials-file` or \
+             `credentials-env` to keep it out of the policy",
             policy.name, site.name
         )
     })
@@ -89,9 +89,9 @@ pub fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
             continue;
         }
         let instead = if unknown.len() == names.len() {
-            "so its queues stay where they are, and new ones live on other nodes"
+            "so existing queues stay where they are, and new queues are placed on other nodes"
         } else {
-            "so its queues live on the others that it names"
+            "so its queues are placed on the other listed nodes"
         };
         warnings.push(format!(
             "policy {:?}: the cluster has no node {}, {instead}; the nodes are {}",
@@ -118,10 +118,10 @@ fn shadowed(policies: &[Policy]) -> Vec<String> {
         let why = if other.priority == policy.priority {
             format!("has the same priority, {}, and comes first by name", policy.priority)
         } else {
-            format!("has priority {}, this one {}", other.priority, policy.priority)
+            format!("has priority {} against {}", other.priority, policy.priority)
         };
         warnings.push(format!(
-            "policy {:?} is never in force: {:?} matches all its names and {why}; give this one a higher priority",
+            "policy {:?} never applies: {:?} matches all the same names and {why}; raise its priority",
             policy.name, other.name
         ));
     }
@@ -146,8 +146,8 @@ pub fn ties(policies: &[Policy]) -> Vec<String> {
             others.map(|(other, _)| other).filter(is_tied).map(|other| format!("{:?}", other.name)).collect();
         if !first.is_empty() {
             notes.push(format!(
-                "policy {:?} is not in force for names that {} matches, too: the priority is the same, and the first \
-                 by name wins",
+                "policy {:?} does not apply to names that {} also matches: the priority is the same, and the \
+                 first by name wins",
                 policy.name,
                 first.join(" or ")
             ));
@@ -248,14 +248,14 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
         let policies = policies(GOOD);
         let warnings = warnings(&policies);
         assert_eq!(warnings.len(), 1);
-        assert!(warnings[0].contains("no majority of the catalog"), "{warnings:?}");
+        assert!(warnings[0].contains("not a catalog majority"), "{warnings:?}");
     }
 
     #[test]
     fn one_memory_is_warned_of() {
         let text = GOOD.replace("min-in-sync = 2", "min-in-sync = 1, durability = \"memory\"");
         let warnings = warnings(&policies(&text));
-        assert!(warnings[0].contains("lost with its process"), "{warnings:?}");
+        assert!(warnings[0].contains("lost if it crashes"), "{warnings:?}");
     }
 
     #[test]
@@ -263,9 +263,9 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
         let named = policies(GOOD);
         assert!(strangers(&named, &["a", "b", "c"]).is_empty());
         let warnings = strangers(&named, &["a", "c"]);
-        assert!(warnings[0].contains("no node b, so its queues live on the others"), "{warnings:?}");
+        assert!(warnings[0].contains("no node b, so its queues are placed on the other"), "{warnings:?}");
         let warnings = strangers(&named, &["c"]);
-        assert!(warnings[0].contains("no node a, b, so its queues stay where they are"), "{warnings:?}");
+        assert!(warnings[0].contains("no node a, b, so existing queues stay where they are"), "{warnings:?}");
     }
 
     #[test]
@@ -276,7 +276,7 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
         let shadowed = |one: String, other: String| shadowed(&policies(&format!("{one}{other}")));
         let default = || policy("default", ".*", "");
         let warnings = shadowed(default(), policy("shop", "^shop", ""));
-        assert!(warnings[0].starts_with("policy \"shop\" is never in force: \"default\" matches all"), "{warnings:?}");
+        assert!(warnings[0].starts_with("policy \"shop\" never applies: \"default\" matches all"), "{warnings:?}");
         assert!(shadowed(default(), policy("shop", "^shop", "priority = 1")).is_empty());
         assert!(shadowed(default(), policy("a", "^shop", "")).is_empty());
         assert!(shadowed(default(), policy("shop", "^shop", "vhost = \"v\"")).is_empty());
@@ -290,7 +290,7 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
             format!("[[policy]]\nname = {name:?}\npattern = {pattern:?}\nlimits = {{ max-length = 1 }}\n")
         };
         let tied = |one: &str, other: &str| ties(&policies(&format!("{}{}", policy("a", one), policy("b", other))));
-        assert!(tied("^shop", "eu$")[0].starts_with("policy \"b\" is not in force for names that \"a\" matches"));
+        assert!(tied("^shop", "eu$")[0].starts_with("policy \"b\" does not apply to names that \"a\" also matches"));
         assert_eq!((tied("^shop", "").len(), tied("^shop", "^bank").len(), tied("", "^shop").len()), (1, 0, 0));
         assert_eq!(tied("^shop?", "^sho").len(), 1);
     }

@@ -17,11 +17,10 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     let mut plan = in_words(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
     plan.extend(winner.and_then(|policy| pauses(&policy.delayed_retry)));
     if let Some(policy) = policies.of_exchange(vhost, queue) {
-        let link = policy.link.as_ref().map(|link| format!(" An exchange of that name is {}.", link.explain()));
-        let alternate = policy
-            .alternate_exchange
-            .as_ref()
-            .map(|alternate| format!(" What an exchange of that name cannot route goes to exchange '{alternate}'."));
+        let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
+        let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
+            format!(" An exchange with this name sends unroutable messages to exchange '{alternate}'.")
+        });
         plan.extend(link.into_iter().chain(alternate));
     }
     Explanation {
@@ -54,12 +53,12 @@ fn in_words(policies: &Policies, plan: &Plan, link: Option<&Link>) -> String {
     let mut words = plan.explain();
     if let Some(settings) = plan.group.as_ref().and_then(|group| policies.group(group)) {
         words.push_str(match settings.fail_back {
-            FailBack::Manual => " A former primary that is back stays a backup until `warren policy primary`.",
-            FailBack::Auto => " The first of the nodes leads again by itself once it is back and in sync.",
+            FailBack::Manual => " A former primary rejoins as a backup until you run `warren policy primary`.",
+            FailBack::Auto => " The first node automatically becomes the primary again once it is back in sync.",
         });
         words.push_str(match settings.clients {
-            Clients::Primary => " Only the primary serves clients of the virtual host.",
-            Clients::Any => " Every node serves clients.",
+            Clients::Primary => " Only the primary accepts clients of the virtual host.",
+            Clients::Any => " Every node accepts clients.",
         });
     }
     if let Some(link) = link {
@@ -71,16 +70,20 @@ fn in_words(policies: &Policies, plan: &Plan, link: Option<&Link>) -> String {
 fn verdict(policy: &Policy, winner: Option<&Policy>, vhost: &str, queue: &str, kind: QueueType) -> String {
     let name = &policy.name;
     if policy.vhost != vhost {
-        return format!("{name}: is for vhost {:?}", policy.vhost);
+        return format!("{name}: applies to vhost {:?}", policy.vhost);
     }
     if !Pattern::new(policy.pattern.as_str()).is_match(queue) {
         return format!("{name}: its pattern {:?} does not match", policy.pattern);
     }
     if policy.operator {
-        return format!("{name}: matches, and caps limits as an operator's policy");
+        return format!("{name}: matches, and caps limits as an operator policy");
     }
     if !policy.apply_to.includes(kind) {
-        return format!("{name}: matches, but is for {} and this is a {} queue", policy.apply_to.name(), kind.name());
+        return format!(
+            "{name}: matches, but applies to {} and this is a {} queue",
+            policy.apply_to.name(),
+            kind.name()
+        );
     }
     match winner {
         Some(winner) if winner.name == *name => {
@@ -125,11 +128,11 @@ mod tests {
             "b: matches with the same priority, but a comes first by name",
             "low: matches, but priority 1 is below a's 5",
             "other: its pattern \"^bills\" does not match",
-            "elsewhere: is for vhost \"v\"",
+            "elsewhere: applies to vhost \"v\"",
         ] {
             assert!(because.contains(expected), "{because}");
         }
-        assert!(explanation.plan.contains("Policy 'a' is in force"), "{}", explanation.plan);
+        assert!(explanation.plan.contains("Policy 'a' applies"), "{}", explanation.plan);
     }
 
     #[test]
@@ -137,7 +140,7 @@ mod tests {
         let explanation = explain(&Policies::default(), "/", "q", QueueType::Classic);
         assert_eq!(explanation.policy, None);
         assert_eq!(explanation.because, ["there are no policies"]);
-        assert!(explanation.plan.contains("the default is in force"), "{}", explanation.plan);
+        assert!(explanation.plan.contains("the default applies"), "{}", explanation.plan);
     }
 
     #[test]
@@ -148,10 +151,13 @@ mod tests {
                     remote = { federation-upstream = \"there\" }\n";
         let policies = Policies::new(1, crate::policy::parse(Path::new("p"), text.to_owned()).unwrap().policies);
         let pair = explain(&policies, "/", "q", QueueType::Classic).plan;
-        assert!(pair.contains("until `warren policy primary`") && pair.contains("Every node serves"), "{pair}");
+        assert!(
+            pair.contains("until you run `warren policy primary`") && pair.contains("Every node accepts"),
+            "{pair}"
+        );
         let linked = explain(&policies, "/", "l", QueueType::Quorum).plan;
         assert!(linked.contains("The queue is federated with upstream 'there'"), "{linked}");
         let classic = explain(&policies, "/", "l", QueueType::Classic);
-        assert!(classic.because[0].contains("is for quorum_queues"), "{:?}", classic.because);
+        assert!(classic.because[0].contains("applies to quorum_queues"), "{:?}", classic.because);
     }
 }

@@ -25,7 +25,7 @@ pub enum PolicyFileError {
     #[error(transparent)]
     Source(#[from] SourceError),
     /// It does not mention policies at all, which is more likely an accident than an intention.
-    #[error("{}: the file is empty, which takes no policies away; `policy = []` does", .0.display())]
+    #[error("{}: the file is empty; to remove all policies, write `policy = []`", .0.display())]
     Empty(PathBuf),
     /// It has unknown keys or invalid values.
     #[error("{}", list(.0))]
@@ -59,7 +59,7 @@ fn check(source: &SourceFile) -> Result<PolicyFile, PolicyFileError> {
         if let Some(policy) = policy(table, &mut file.notes, &mut problems) {
             let twin = file.policies.iter().any(|other| (&other.name, &other.vhost) == (&policy.name, &policy.vhost));
             if twin {
-                let reason = format!("vhost {:?} has another policy {:?} above", policy.vhost, policy.name);
+                let reason = format!("duplicate name: vhost {:?} already has a policy {:?}", policy.vhost, policy.name);
                 problems.push(Problem::new("name", reason));
             }
             file.policies.push(policy);
@@ -119,7 +119,7 @@ fn policy(mut table: Value, notes: &mut Vec<String>, problems: &mut Vec<Problem>
             }
         };
         problems.extend(unfit(&policy));
-        let said = |(key, reason)| format!("policy {:?}: `{key}` changes nothing: {reason}", policy.name);
+        let said = |(key, reason)| format!("policy {:?}: `{key}` has no effect: {reason}", policy.name);
         notes.extend(idle(&definition).map(said));
         return Some(policy);
     }
@@ -140,7 +140,7 @@ fn unfit(policy: &Policy) -> Vec<Problem> {
         Some(Link::Sites(sites)) => {
             let wrong = |uri: &String| match uri.parse::<Uri>() {
                 Err(error) => Some(error.to_string()),
-                Ok(uri) if uri.is_local() => Some("a URI without a host is this cluster itself".to_owned()),
+                Ok(uri) if uri.is_local() => Some("a URI without a host refers to this cluster".to_owned()),
                 Ok(_) => None,
             };
             for (nth, site) in sites.sites.iter().enumerate() {
@@ -242,7 +242,7 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
             ),
             (
                 "[[policy]]\nname = \"a\"\npattern = \"x\"\nmode = \"mirror\"\nmirror = { replicas = 2, min-in-sync = 3 }\n",
-                "p.toml:5:26: policy[0].mirror.min-in-sync: `mirror.min-in-sync`: 3 is more than the 2 replicas",
+                "p.toml:5:26: policy[0].mirror.min-in-sync: `mirror.min-in-sync`: 3 exceeds the number of replicas, 2",
             ),
             (
                 "[[policy]]\nname = \"a\"\npattern = \"x\"\nmode = \"mirror\"\nmirror = { replicaz = 2 }\n",
@@ -261,13 +261,13 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
     fn all_mistakes_are_told_at_once() {
         let found = complaint(&format!("{GOOD}{GOOD}").replace("leaders = \"balanced\"", "leaders = \"loud\""));
         assert_eq!(found.lines().count(), 3, "{found}");
-        assert!(found.contains("has another policy \"named\" above"), "{found}");
+        assert!(found.contains("already has a policy \"named\""), "{found}");
     }
 
     #[test]
     fn an_empty_file_is_a_mistake_and_none_can_be_said() {
         for empty in ["", "\n", "# no longer needed\n"] {
-            assert!(complaint(empty).contains("`policy = []` does"), "{empty:?}");
+            assert!(complaint(empty).contains("write `policy = []`"), "{empty:?}");
         }
         assert_eq!(parse(Path::new("p.toml"), "policy = []\n".to_owned()).unwrap(), PolicyFile::default());
     }
@@ -300,6 +300,6 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
         let file = parse(Path::new("p.toml"), text.to_owned()).unwrap();
         assert_eq!(file.policies[0].apply_to, ApplyTo::QuorumQueues);
         assert_eq!(file.notes.len(), 1);
-        assert!(file.notes[0].starts_with("policy \"a\": `queue-mode` changes nothing: "), "{:?}", file.notes);
+        assert!(file.notes[0].starts_with("policy \"a\": `queue-mode` has no effect: "), "{:?}", file.notes);
     }
 }

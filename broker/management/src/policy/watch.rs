@@ -117,7 +117,7 @@ pub async fn watch(
         });
         looked = true;
         if told(&mut hangup).await {
-            tracing::info!(file = %follower.path.display(), "told to read the policy file again");
+            tracing::info!(file = %follower.path.display(), "received SIGHUP, reloading the policy file");
             follower.told = true;
         }
     }
@@ -187,7 +187,7 @@ impl Follower {
                 }
                 if self.note(why) {
                     let file = self.path.display();
-                    tracing::error!(%file, "the policy file has mistakes; policies stay as they are:\n{said}");
+                    tracing::error!(%file, "the policy file has errors; policies are unchanged:\n{said}");
                 }
             }
         }
@@ -206,8 +206,8 @@ impl Follower {
                     tracing::info!(file = path, revision, policies, changed = applied.changed, "policies applied");
                 }
                 Err(error) => {
-                    if self.note(format!("{path} waits for the catalog: {error}")) {
-                        tracing::warn!(file = path, %error, "the policy file waits for the catalog");
+                    if self.note(format!("{path} is waiting for the catalog: {error}")) {
+                        tracing::warn!(file = path, %error, "the policy file is waiting for the catalog");
                     }
                     return;
                 }
@@ -223,12 +223,12 @@ impl Follower {
         };
         if same {
             self.why_not = None;
-        } else if self.note(format!("{path} differs from the policies in force, revision {revision}")) {
+        } else if self.note(format!("{path} differs from the policies in effect, revision {revision}")) {
             tracing::warn!(
                 file = path,
                 revision,
-                "the policy file is not in force: the cluster has other policies, and the file has not changed since \
-                 this node read it; SIGHUP or `warren policy apply` puts it in force"
+                "the policy file is not in effect: the cluster has different policies, and the file has not \
+                 changed since this node read it; send SIGHUP or run `warren policy apply` to apply it"
             );
         }
     }
@@ -243,7 +243,7 @@ impl Follower {
     fn remember(&mut self, hash: u64) {
         self.handled = Some(hash);
         if let Err(error) = std::fs::write(&self.memory, format!("{hash:016x}\n")) {
-            tracing::warn!(file = %self.memory.display(), %error, "cannot note which policy file was read");
+            tracing::warn!(file = %self.memory.display(), %error, "cannot record which policy file was read");
         }
     }
 }
@@ -364,7 +364,7 @@ mod tests {
         let mut restarted = place.follower();
         restarted.look(&cluster).await;
         assert_eq!(in_force(&cluster).1, ["newer"]);
-        assert!(restarted.why_not.as_ref().is_some_and(|why| why.contains("differs from the policies in force")));
+        assert!(restarted.why_not.as_ref().is_some_and(|why| why.contains("differs from the policies in effect")));
         restarted.told = true;
         restarted.look(&cluster).await;
         assert_eq!((in_force(&cluster).1, restarted.why_not), (vec!["old".to_owned()], None));

@@ -65,7 +65,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, told: &Told<Local
     let leader = assignment.leader.map(|leader| leader.node);
     let name = |node: NodeId| node_name(catalog, node);
     let local = leader.and_then(|leader| told.get(&leader)).map(|told| match told {
-        Ok(queues) => queues.get(&id.0).ok_or("is about to lead it".to_owned()),
+        Ok(queues) => queues.get(&id.0).ok_or("is taking over".to_owned()),
         Err(why) => Err(why.clone()),
     });
     let (state, mut why) = match (leader, &local) {
@@ -112,7 +112,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, told: &Told<Local
     {
         let leaving: Vec<String> = queue.leaving().map(name).collect();
         let leaving = leaving.join(" and ");
-        why.push(format!("it is to leave {leaving}, and stays there until its new replicas are in sync"));
+        why.push(format!("the queue is moving off {leaving} once its new replicas are in sync"));
     }
     why.extend(stands_in(catalog, queue));
     why.extend(assignment.damaged.iter().map(|(process, damage)| damaged(*damage, &name(process.node))));
@@ -172,13 +172,13 @@ fn unclean(catalog: &State, takeover: &Takeover) -> UncleanRow {
 /// Says which messages may be missing after a takeover.
 pub(crate) fn says(catalog: &State, takeover: &Takeover) -> String {
     let node = node_name(catalog, takeover.node);
-    let former = takeover.former.map_or_else(|| "nobody".to_owned(), |node| node_name(catalog, node));
+    let former = takeover.former.map_or_else(|| "an unknown node".to_owned(), |node| node_name(catalog, node));
     let missing = match takeover.kept.0 {
-        0 => "any message confirmed before may be missing".to_owned(),
+        0 => "any previously confirmed message may be missing".to_owned(),
         kept => format!("messages with offsets from {kept} up to {} may be missing", takeover.next.0 - 1),
     };
     let bound = takeover.at_most.map_or_else(String::new, |lag| format!(", at most {lag} of them"));
-    format!("{node} took over from {former} without having everything: {missing}{bound}")
+    format!("unclean takeover from {former} to {node}: {missing}{bound}")
 }
 
 /// Says which nodes have copies in place of those that the policy names but the cluster does not
@@ -193,9 +193,9 @@ fn stands_in(catalog: &State, queue: &Queue) -> Option<String> {
     let others: Vec<String> =
         queue.target.iter().map(|node| node_name(catalog, *node)).filter(|name| !named.contains(name)).collect();
     let instead = match others.len() {
-        0 => "there is no other node for its copy".to_owned(),
-        1 => format!("{} stands in for it", others[0]),
-        _ => format!("{} stand in", others.join(" and ")),
+        0 => "no other node is available for the replica".to_owned(),
+        1 => format!("using {} instead", others[0]),
+        _ => format!("using {} instead", others.join(" and ")),
     };
     let is = if absent.len() == 1 { "is" } else { "are" };
     Some(format!("{} {is} not in the cluster: {instead}", absent.join(" and ")))
@@ -204,10 +204,14 @@ fn stands_in(catalog: &State, queue: &Queue) -> Option<String> {
 /// Describes what a node cannot read of its copy, and how the copy is repaired (§5.4).
 fn damaged(Damage { entry, lost, unsynced }: Damage, node: &str) -> String {
     match (entry.0, lost) {
-        _ if unsynced => format!("{node} ended before all that it had received was on disk, and catches up"),
-        (0, _) => format!("the copy on {node} is damaged (its checkpoint), and is made anew"),
-        (entry, true) => format!("the copy on {node} is damaged from entry {entry} on, and is made anew from there"),
-        (entry, false) => format!("entry {entry} of the copy on {node} is damaged, and is fetched from another"),
+        _ if unsynced => format!("{node} crashed with unflushed writes and is catching up"),
+        (0, _) => format!("the replica on {node} is damaged (its checkpoint) and is being rebuilt"),
+        (entry, true) => {
+            format!("the replica on {node} is damaged from entry {entry} on and is being rebuilt from there")
+        }
+        (entry, false) => {
+            format!("entry {entry} of the replica on {node} is damaged and is being fetched from another replica")
+        }
     }
 }
 
@@ -216,14 +220,16 @@ fn why_down(catalog: &State, queue: &Queue) -> String {
     let assignment = &queue.assignment;
     let mut damaged = assignment.damaged.keys().map(|process| process.member());
     if damaged.any(|member| assignment.isr.contains(&member) || assignment.eligible.contains(&member)) {
-        return "the copy that has everything is damaged on its disk: put the disk's files back, or start another node that has a copy".to_owned();
+        return "the only in-sync replica is damaged on disk: restore its files, or start another node that has \
+                a replica"
+            .to_owned();
     }
     let members: Vec<String> =
         assignment.isr.union(&assignment.eligible).map(|member| node_name(catalog, member.node)).collect();
-    format!("no node that has all of it is up: start {}", members.join(" or "))
+    format!("no in-sync replica is running: start {}", members.join(" or "))
 }
 
 /// A node's name, or its id if the node was deleted from the catalog.
 pub(crate) fn node_name(catalog: &State, node: NodeId) -> String {
-    catalog.node(node).map_or_else(|| format!("a node that was deleted ({:016x})", node.0), |node| node.name.clone())
+    catalog.node(node).map_or_else(|| format!("a deleted node ({:016x})", node.0), |node| node.name.clone())
 }

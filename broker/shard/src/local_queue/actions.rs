@@ -88,7 +88,7 @@ impl LocalQueue {
             }
             Action::Damaged(damage) => {
                 if let Some(Damage { entry, .. }) = damage.filter(|new| self.damage != damage && !new.unsynced) {
-                    turn.effects.alarms.push((self.queue, format!("entry {entry} of this node's copy is damaged")));
+                    turn.effects.alarms.push((self.queue, format!("entry {entry} of this node's replica is damaged")));
                 }
                 self.damage = damage;
                 turn.effects.requests.push((self.queue, CatalogRequest::Damaged(damage)));

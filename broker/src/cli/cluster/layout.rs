@@ -111,7 +111,7 @@ impl Layout {
 
     /// Finds the nodes of a folder, and makes those that are missing.
     pub(crate) fn open_or_make(folder: &Path, wanted: &Wanted<'_>) -> Result<Self, CliError> {
-        std::fs::create_dir_all(folder).map_err(CliError::file("make the folder", folder))?;
+        std::fs::create_dir_all(folder).map_err(CliError::file("create the directory", folder))?;
         let folder = folder.canonicalize().map_err(CliError::file("find", folder))?;
         let mut layout = Self::find(&folder)?;
         layout.check(wanted)?;
@@ -149,7 +149,7 @@ impl Layout {
         }
         match wanted.nodes {
             Some(nodes) if nodes < self.nodes.len() => {
-                differs(format!("nodes are {}", self.nodes.len()), format!("--nodes {nodes}"))
+                differs(format!("node count is {}", self.nodes.len()), format!("--nodes {nodes}"))
             }
             _ => Ok(()),
         }
@@ -214,10 +214,10 @@ impl Layout {
                 set(&mut file, key, Item::Value(parsed));
             }
             let text = format!(
-                "# {name} of a cluster on this machine, written by `warren cluster up` and then\n\
-                 # left alone. deploy/warren.toml says what else can stand here.\n{file}"
+                "# {name} of a local cluster. `warren cluster up` wrote this file and does not\n# change it \
+                 again. See deploy/warren.toml for all options.\n{file}"
             );
-            std::fs::create_dir_all(&folder).map_err(CliError::file("make the folder", &folder))?;
+            std::fs::create_dir_all(&folder).map_err(CliError::file("create the directory", &folder))?;
             let path = folder.join("config.toml");
             std::fs::write(&path, text).map_err(CliError::file("write", &path))?;
             self.nodes.push(Node::read(folder)?);
@@ -345,7 +345,7 @@ mod tests {
     #[test]
     fn options_that_do_not_fit_what_is_there_are_refused() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(Layout::open(folder.path()).unwrap_err().to_string().contains("holds no cluster"));
+        assert!(Layout::open(folder.path()).unwrap_err().to_string().contains("no cluster in"));
         Layout::open_or_make(folder.path(), &wanted(Some(3), Some(30_200))).unwrap();
         for (wrong, option) in [(wanted(Some(2), None), "--nodes 2"), (wanted(None, Some(30_300)), "--amqp-port 30300")]
         {

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_config::{ConfigError, Period, SourceError};
+use warren_replication::plural;
 
 use super::{CliError, output};
 use layout::Layout;
@@ -25,21 +26,21 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Start the nodes of a folder, making them first if there are none.
+    /// Start a local cluster, creating it first if necessary.
     Up(up::Args),
-    /// Show which nodes of a folder run, and what the cluster says.
+    /// Show the processes and the status of a local cluster. Exits with status 1 if a node is stopped.
     Status(status::Args),
-    /// Stop the nodes of a folder.
+    /// Stop a local cluster.
     Down(DownArgs),
 }
 
 /// Which folder's nodes to stop.
 #[derive(Debug, clap::Args)]
 struct DownArgs {
-    /// The cluster's folder.
+    /// The cluster's directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// How long nodes may take before they are killed.
+    /// Time to wait for a graceful shutdown before killing the nodes.
     #[arg(long, value_name = "TIME", default_value = "60s")]
     timeout: Period,
 }
@@ -48,10 +49,13 @@ struct DownArgs {
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The folder has no cluster.
-    #[error("{} holds no cluster: there is no node-1/config.toml in it", .0.display())]
+    #[error("no cluster in {}: node-1/config.toml is missing", .0.display())]
     NoCluster(PathBuf),
     /// An option contradicts the existing cluster.
-    #[error("{folder} holds a cluster whose {found}; {option} does not fit. Leave the option out, or use another folder", folder = folder.display())]
+    #[error(
+        "{folder} holds a cluster whose {found}, which conflicts with {option}. Omit it, or use another directory",
+        folder = folder.display()
+    )]
     Differs {
         /// The folder.
         folder: PathBuf,
@@ -84,7 +88,7 @@ pub enum ClusterError {
     #[error("found no free ports on {0}")]
     NoPorts(std::net::IpAddr),
     /// The nodes' ports would go beyond 65535.
-    #[error("ports {first} and the {nodes} that follow do not exist: they end at 65535")]
+    #[error("cannot assign {} starting at {first}: the highest port is 65535", plural(nodes, "port"))]
     PortRange {
         /// The first port.
         first: u16,
@@ -92,7 +96,7 @@ pub enum ClusterError {
         nodes: usize,
     },
     /// A node ended before it served.
-    #[error("{node} ended before it served ({how}). The end of its log, {log}:\n{tail}", log = log.display())]
+    #[error("{node} exited during startup ({how}). The last lines of {log}:\n{tail}", log = log.display())]
     Ended {
         /// Which node.
         node: String,
@@ -104,7 +108,7 @@ pub enum ClusterError {
         tail: String,
     },
     /// The nodes did not serve in time.
-    #[error("not all nodes serve after {waited}: {what}")]
+    #[error("not all nodes are ready after {waited}: {what}")]
     Late {
         /// How long the command waited.
         waited: Period,

@@ -14,7 +14,7 @@ use crate::cli::status::show;
 /// Which cluster to look at.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The cluster's folder.
+    /// The cluster's directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
 }

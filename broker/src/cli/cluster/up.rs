@@ -6,6 +6,7 @@ use std::process::{Child, ExitCode};
 use std::time::{Duration, Instant};
 
 use warren_config::{Period, UserConfig};
+use warren_replication::plural;
 
 use super::layout::{Layout, Node, Wanted};
 use super::process::{self, GLANCE};
@@ -19,28 +20,28 @@ const LET_GO: Duration = Duration::from_secs(5);
 /// What cluster to run.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The cluster's folder; made if it is not there.
+    /// The cluster's directory; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// How many nodes; more than are there are added. [default: 3, or those that are there]
+    /// Number of nodes; missing nodes are added. [default: 3, or the existing nodes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: Option<u16>,
-    /// AMQP port of the first node, counted on for the others; 0 = free ones. [default: 5672]
+    /// AMQP port of the first node; the other nodes use the following ports. 0 picks free ports. [default: 5672]
     #[arg(long, value_name = "PORT")]
     amqp_port: Option<u16>,
-    /// HTTP port of the first node, counted on for the others; 0 = free ones. [default: 15672]
+    /// HTTP port of the first node; the other nodes use the following ports. 0 picks free ports. [default: 15672]
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
     /// A policy file for a new cluster; it is copied to DIR/policy.toml.
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// A setting for the configuration of new nodes, such as cluster.lease=1s.
+    /// A configuration option for new nodes, such as cluster.lease=1s; repeatable.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     set: Vec<(String, String)>,
-    /// Leave the nodes running and return, once they serve.
+    /// Return once the nodes are ready, and leave them running in the background.
     #[arg(long)]
     detach: bool,
-    /// How long to wait until all nodes serve.
+    /// Time to wait for all nodes to become ready.
     #[arg(long, value_name = "TIME", default_value = "60s")]
     timeout: Period,
 }
@@ -172,7 +173,7 @@ fn serves(agent: &ureq::Agent, node: &Node) -> Result<(), String> {
 fn greet(layout: &Layout, detached: bool) -> Result<(), CliError> {
     let program = program_as_typed()?;
     let folder = layout.folder.display();
-    let mut lines = vec![String::new(), format!("{} nodes serve; their data is in {folder}", layout.nodes.len())];
+    let mut lines = vec![String::new(), format!("{} running, data in {folder}", plural(layout.nodes.len(), "node"))];
     for node in &layout.nodes {
         let users = &node.config.users;
         // Only the password that everybody knows is shown.
@@ -188,7 +189,7 @@ fn greet(layout: &Layout, detached: bool) -> Result<(), CliError> {
     lines.push(if detached {
         format!("stop:              {program} cluster down --data {folder}")
     } else {
-        "stop:              Ctrl-C (the data stays, and is found again)".to_owned()
+        "stop:              Ctrl-C (the data is kept for the next start)".to_owned()
     });
     output::say(&lines.join("\n"))
 }
@@ -207,7 +208,7 @@ fn attend(started: &mut Vec<(String, Child)>, interrupts: &Interrupts) {
     while interrupts.count() == 0 {
         started.retain_mut(|(name, child)| match child.try_wait() {
             Ok(Some(status)) => {
-                output::complain(&format!("{name} (pid {}) ended: {status}", child.id()));
+                output::complain(&format!("{name} (pid {}) exited: {status}", child.id()));
                 false
             }
             _ => true,

@@ -21,7 +21,7 @@ fn library() -> Option<PathBuf> {
 /// # Errors
 /// Why not, as a sentence.
 pub(super) fn able() -> Result<(), String> {
-    library().map(drop).ok_or_else(|| "a clock of a node's own takes libfaketime, which is not installed".to_owned())
+    library().map(drop).ok_or_else(|| "changing a node's clock requires libfaketime, which is not installed".to_owned())
 }
 
 /// The command prefix that gives a node its own clock.

@@ -24,7 +24,7 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
 
 /// Mounts a disk of this size at a folder.
 pub(super) fn mount(folder: &Path, size: u64) -> Result<(), String> {
-    fs::create_dir_all(folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
+    fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
     run("mount", &["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs", &folder.to_string_lossy()])
 }
 

@@ -51,7 +51,7 @@ impl Late {
                 let _ = ready.send(Err(error.to_string()));
             }
         });
-        opened.recv().unwrap_or_else(|_| Err("the thread that delays packets ended".to_owned()))?;
+        opened.recv().unwrap_or_else(|_| Err("the thread that delays packets exited".to_owned()))?;
         Ok(Self { over, thread: Some(thread) })
     }
 }

@@ -54,16 +54,16 @@ impl Local {
     pub(super) fn able(plan: &Plan, data: Option<&Path>) -> Result<(), String> {
         let clocks = jumps(plan);
         if (plan.network || plan.disk.is_some() || clocks) && data.is_some() {
-            return Err("it needs nodes with networks, disks or clocks of their own; leave --data out".to_owned());
+            return Err("the drill needs nodes with their own networks, disks or clocks; omit --data".to_owned());
         }
         if plan.queues > 0 && data.is_some() {
-            return Err("it leaves too many queues for a cluster that stays; leave --data out".to_owned());
+            return Err("the drill leaves too many queues behind for an existing cluster; omit --data".to_owned());
         }
         if clocks {
             clock::able()?;
         }
         if (plan.network || plan.disk.is_some()) && !rustix::process::geteuid().is_root() {
-            return Err("networks and disks can be made by root only".to_owned());
+            return Err("creating network namespaces and disks requires root".to_owned());
         }
         if plan.network {
             let slow = plan.step.iter().any(|step| matches!(step, Step::Slow { .. }));
@@ -125,12 +125,12 @@ impl Local {
         for name in &names {
             local.start(name).map_err(CliError::Failed)?;
         }
-        local.wait_until("serves", interrupts, |node| local.view(&node.name).map(drop))?;
+        local.wait_until("is ready", interrupts, |node| local.view(&node.name).map(drop))?;
         if policy.is_some() {
-            local.wait_until("has the policies", interrupts, |node| {
+            local.wait_until("has applied the policies", interrupts, |node| {
                 let view: PoliciesView =
                     Self::client(node).get("/api/policies", &[]).map_err(|error| error.to_string())?;
-                if view.policies.is_empty() { Err("none are in force".to_owned()) } else { Ok(()) }
+                if view.policies.is_empty() { Err("no policies are in effect".to_owned()) } else { Ok(()) }
             })?;
         }
         Ok(local)
@@ -139,7 +139,7 @@ impl Local {
     /// Stops the nodes but keeps their folder, so that the user can find out what went wrong.
     pub(super) fn keep(&mut self) {
         if let Some(folder) = self.own.take() {
-            output::complain(&format!("what the nodes have logged and stored is left in {}", folder.display()));
+            output::complain(&format!("the nodes' logs and data are kept in {}", folder.display()));
             self.down();
         }
     }
@@ -180,21 +180,21 @@ impl Local {
 
     fn node(&self, name: &str) -> Result<&Node, String> {
         let found = self.layout.nodes.iter().find(|node| node.config.node.name == name);
-        found.ok_or_else(|| format!("{name} is no node of {}", self.layout.folder.display()))
+        found.ok_or_else(|| format!("there is no node {name} in {}", self.layout.folder.display()))
     }
 
     fn place(&self, name: &str) -> Result<usize, String> {
         let found = self.layout.nodes.iter().position(|node| node.config.node.name == name);
-        found.ok_or_else(|| format!("{name} is no node of {}", self.layout.folder.display()))
+        found.ok_or_else(|| format!("there is no node {name} in {}", self.layout.folder.display()))
     }
 
     fn network(&mut self) -> Result<&mut Network, String> {
-        self.network.as_mut().ok_or_else(|| "the nodes have no network of their own".to_owned())
+        self.network.as_mut().ok_or_else(|| "the nodes have no network namespaces".to_owned())
     }
 
     fn signal(&self, name: &str, signal: Signal, action: &'static str) -> Result<(), String> {
         let node = self.node(name)?;
-        let pid = process::running(node).ok_or_else(|| format!("{name} does not run"))?;
+        let pid = process::running(node).ok_or_else(|| format!("{name} is not running"))?;
         process::signal(pid, signal, action).map_err(|error| error.to_string())
     }
 
@@ -220,7 +220,7 @@ impl Local {
         let deadline = Instant::now() + PATIENCE;
         while process::running(node).is_some() {
             if Instant::now() > deadline {
-                return Err(format!("{name} did not end in {} s", PATIENCE.as_secs()));
+                return Err(format!("{name} did not exit within {} s", PATIENCE.as_secs()));
             }
             std::thread::sleep(GLANCE);
         }
@@ -254,8 +254,8 @@ impl Local {
                 let stopped = process::stop(std::slice::from_ref(self.node(node)?), PATIENCE, &|| false);
                 match stopped.map_err(|error| error.to_string())?.as_slice() {
                     [(_, process::End::Clean)] => Ok(()),
-                    [] => Err(format!("{node} does not run")),
-                    _ => Err(format!("{node} did not end in {} s", PATIENCE.as_secs())),
+                    [] => Err(format!("{node} is not running")),
+                    _ => Err(format!("{node} did not exit within {} s", PATIENCE.as_secs())),
                 }
             }
             Fault::Start(node) => self.start(node),
@@ -319,7 +319,7 @@ impl Drop for Local {
         // thawed.
         for repair in std::mem::take(&mut self.repairs).into_iter().rev() {
             if let Err(error) = self.inflict(&repair) {
-                output::complain(&format!("the cluster is not as it was: {error}"));
+                output::complain(&format!("cannot restore the cluster's previous state: {error}"));
             }
         }
     }

@@ -28,59 +28,60 @@ const VHOST: &str = "/";
 
 /// Which drills, on which cluster, under what load.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Without --data each drill gets three nodes of its own, which are removed at the end. Where the policy allows that a \
-takeover loses something, it must be no more than that, and what the cluster tells.")]
+#[command(
+    after_help = "Without --data, each drill runs on three temporary nodes. If the policy allows message loss in a \
+                  failover, the loss must stay within the policy's limit and match what the cluster reports."
+)]
 pub(super) struct Args {
-    /// Drills of the catalogue by name, or files; `all` for the whole catalogue.
+    /// Names of built-in drills, or drill files; `all` runs every built-in drill.
     #[arg(value_name = "DRILL", required_unless_present = "list")]
     drills: Vec<String>,
-    /// Say what drills there are.
+    /// List the built-in drills.
     #[arg(long)]
     list: bool,
-    /// Say what would be done, and whether it can be done here, and do nothing.
+    /// Print the steps and check the prerequisites without running the drill.
     #[arg(long)]
     dry_run: bool,
-    /// The folder of a cluster made by `warren cluster up`; its nodes must run.
+    /// Use a running cluster that `warren cluster up` created in this directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The policy file of the drill's own nodes, which are node-1 to node-3.
+    /// A policy file for the temporary nodes, which are named node-1 to node-3.
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     policy: Option<PathBuf>,
-    /// Let node-3 only vote. The policy says how the other two keep queues.
+    /// Make node-3 a witness. The policy must place the queues on the other two nodes.
     #[arg(long, requires = "policy")]
     witness: bool,
-    /// Do each so many times; median and worst are shown.
+    /// Run each drill this many times and report the median and the worst result.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     repeat: u32,
-    /// Messages a second of each of the two publishers; 0 = as many as the window lets through.
+    /// Messages per second for each of the two publishers; 0 means limited by --window only.
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
-    /// Unconfirmed messages of a publisher at most.
+    /// Maximum unconfirmed messages per publisher.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     window: Option<u32>,
-    /// Octets of a message's body.
-    #[arg(long, value_name = "OCTETS")]
+    /// Message body size in bytes.
+    #[arg(long, value_name = "BYTES")]
     size: Option<usize>,
-    /// Unacknowledged messages of the consumer at most.
+    /// Maximum unacknowledged messages for the consumer.
     #[arg(long, value_name = "N")]
     prefetch: Option<u16>,
-    /// Load before the first fault.
+    /// Duration of the load before the first fault.
     #[arg(long, value_name = "TIME")]
     before: Option<Period>,
-    /// Load after the last step.
+    /// Duration of the load after the last step.
     #[arg(long, value_name = "TIME")]
     after: Option<Period>,
-    /// How long to wait for what should come about by itself.
+    /// Timeout for the cluster to recover.
     #[arg(long, value_name = "TIME", default_value = "60s")]
     patience: Period,
-    /// Fail if a client of a node that nothing is done to waits longer than this for a confirm.
+    /// Fail if a client of an unaffected node waits longer than this for a confirm.
     #[arg(long, value_name = "TIME")]
     max_gap: Option<Period>,
-    /// The queue's name begins with this.
+    /// Prefix of the queue name.
     #[arg(long, value_name = "TEXT", default_value = "drill")]
     queue_prefix: String,
-    /// A page with plots, for a browser.
+    /// Write an HTML report with charts.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -96,12 +97,14 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         };
         let drills: Vec<DrillRow> = Plan::catalogue()?.into_iter().map(row).collect();
         output::show(drills, |drills| {
-            output::table(["drill", "what happens"], drills.into_iter().map(|row| [row.drill, row.about]))
+            output::table(["drill", "description"], drills.into_iter().map(|row| [row.drill, row.about]))
         })?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.size.is_some_and(|size| size < STAMP_SIZE) {
-        return Err(CliError::Usage(format!("--size must be at least {STAMP_SIZE}: messages are numbered")));
+        return Err(CliError::Usage(format!(
+            "--size must be at least {STAMP_SIZE}: each message carries a sequence number"
+        )));
     }
     let plans = plans(args)?;
     if let Some(file) = &args.policy {
@@ -147,7 +150,7 @@ fn plans(args: &Args) -> Result<Vec<Plan>, CliError> {
         } else if Path::new(name).is_file() {
             plans.push(Plan::read(Path::new(name))?);
         } else {
-            return Err(CliError::Usage(format!("there is no drill {name:?}; --list says which there are")));
+            return Err(CliError::Usage(format!("there is no drill {name:?}; use --list to see the built-in drills")));
         }
     }
     for plan in &mut plans {
@@ -170,7 +173,7 @@ fn check(file: &Path, prefix: &str) -> Result<(), CliError> {
     if explained.policy.is_none() {
         let file = file.display();
         return Err(CliError::Usage(format!(
-            "no policy of {file} is for queues {prefix:?}; --queue-prefix names others"
+            "no policy in {file} matches the queue prefix {prefix:?}; use --queue-prefix to change it"
         )));
     }
     output::complain(&explained.plan);
@@ -184,7 +187,7 @@ fn dry_run(plan: &Plan, args: &Args) -> Result<(), CliError> {
     }
     match Local::able(plan, args.data.as_deref()) {
         Ok(()) => Ok(()),
-        Err(why) => output::say(&format!("  cannot be done: {why}")),
+        Err(why) => output::say(&format!("  cannot run here: {why}")),
     }
 }
 
@@ -210,7 +213,7 @@ fn repeat(
     for _ in 0..args.repeat {
         // A cluster that stays has a management page, which shows its drills.
         let journal = args.data.as_deref().map(|folder| {
-            Journal::begin(folder, plan).map(Arc::new).map_err(CliError::file("keep a record in", folder))
+            Journal::begin(folder, plan).map(Arc::new).map_err(CliError::file("write the drill log in", folder))
         });
         let journal = journal.transpose()?;
         let say = |text: &str| {
@@ -252,33 +255,30 @@ fn show_run(report: &Report) -> Result<(), CliError> {
     let rows = [
         ("attempted", report.attempted.to_string()),
         ("confirmed", report.confirmed.to_string()),
-        ("refused", report.refused.to_string()),
+        ("rejected", report.refused.to_string()),
         ("delivered", report.delivered.to_string()),
         ("lost (confirmed, never delivered)", report.lost.to_string()),
-        ("lost as the policy allows, and told of", report.lost_as_told.to_string()),
+        ("lost within the policy's limit, and reported", report.lost_as_told.to_string()),
         ("duplicated", report.duplicated.to_string()),
         ("duplicated after a lost connection", report.duplicated_by_reconnect.to_string()),
-        ("duplicated after such a takeover", report.duplicated_by_takeover.to_string()),
+        ("duplicated after an unclean takeover", report.duplicated_by_takeover.to_string()),
         ("out of order", report.out_of_order.to_string()),
         ("marked as redelivered", report.redelivered.to_string()),
-        ("connections lost by clients of other nodes", report.steady_connections_lost.to_string()),
-        ("connections lost by clients of hurt nodes", report.hurt_connections_lost.to_string()),
-        ("longest gap without a confirm", format!("{} ms", report.longest_confirm_gap_ms)),
-        ("the same for a hurt node's client", format!("{} ms", report.longest_confirm_gap_of_hurt_client_ms)),
-        ("longest gap without a delivery", format!("{} ms", report.longest_delivery_gap_ms)),
-        ("all in sync after the last repair", optional(report.back_in_sync_ms)),
-        ("all in sync after the first fault", optional(report.back_in_sync_since_fault_ms)),
-        ("confirmed a second before", rates.before.to_string()),
-        (
-            "the same while replicas caught up",
-            rates.catching_up.map_or_else(|| "-".to_owned(), |rate| rate.to_string()),
-        ),
-        ("the same after all", rates.after.to_string()),
-        ("most memory of a node", report.most_memory.map_or_else(|| "-".to_owned(), output::bytes)),
+        ("connections lost on unaffected nodes", report.steady_connections_lost.to_string()),
+        ("connections lost on faulted nodes", report.hurt_connections_lost.to_string()),
+        ("longest confirm gap", format!("{} ms", report.longest_confirm_gap_ms)),
+        ("longest confirm gap on a faulted node", format!("{} ms", report.longest_confirm_gap_of_hurt_client_ms)),
+        ("longest delivery gap", format!("{} ms", report.longest_delivery_gap_ms)),
+        ("time to sync after the last repair", optional(report.back_in_sync_ms)),
+        ("time to sync after the first fault", optional(report.back_in_sync_since_fault_ms)),
+        ("confirms/s before the first fault", rates.before.to_string()),
+        ("confirms/s during catch-up", rates.catching_up.map_or_else(|| "-".to_owned(), |rate| rate.to_string())),
+        ("confirms/s after recovery", rates.after.to_string()),
+        ("peak memory of a node", report.most_memory.map_or_else(|| "-".to_owned(), output::bytes)),
     ];
-    let (led, leads) = (&report.roles.leader, report.leader.as_deref().unwrap_or("nobody"));
+    let (led, leads) = (&report.roles.leader, report.leader.as_deref().unwrap_or("none"));
     output::table(
-        [&format!("{}: {led} led, {leads} leads", report.drill), ""],
+        [&format!("{}: leader {led} before, {leads} after", report.drill), ""],
         rows.map(|(name, value)| [name.to_owned(), value]),
     )?;
     for takeover in &report.takeovers {
@@ -322,12 +322,12 @@ fn summary(drills: &[Repeated]) -> Result<(), CliError> {
         "runs",
         "confirmed",
         "lost",
-        "as allowed",
+        "allowed loss",
         "duplicated",
         "out of order",
         "confirm gap",
         "delivery gap",
-        "in sync again",
+        "time to sync",
     ];
     output::table(header, rows)
 }

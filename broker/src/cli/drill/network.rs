@@ -51,12 +51,12 @@ impl Network {
     pub(super) fn able(slow: bool, lossy: bool) -> Result<(), String> {
         let probe = Self::new(0);
         let name = format!("{}p", probe.name);
-        run("ip", &["netns", "add", &name]).map_err(|error| format!("no network namespaces: {error}"))?;
+        run("ip", &["netns", "add", &name]).map_err(|error| format!("cannot create a network namespace: {error}"))?;
         let delayed = if slow { delay_packets(&name, Duration::from_millis(1)).map(drop) } else { Ok(()) };
         let lost = if lossy { drop_packets(&name, 1) } else { Ok(()) };
         run("ip", &["netns", "del", &name])?;
-        delayed.map_err(|error| format!("packets cannot be delayed: {error}"))?;
-        lost.map_err(|error| format!("packets cannot be lost: {error}"))
+        delayed.map_err(|error| format!("cannot delay packets: {error}"))?;
+        lost.map_err(|error| format!("cannot drop packets: {error}"))
     }
 
     fn new(nodes: usize) -> Self {

@@ -139,10 +139,10 @@ fn the_preferred_node_comes_back_only_in_sync_and_only_if_told_to() {
 fn a_primary_is_moved_by_hand_to_a_node_that_has_everything() {
     let (mut world, queues) = world(FailBack::Manual);
     let to = |to, of: &[u64]| Command::MovePrimary { group: group(), to: NodeId(to), live: live(of) };
-    assert!(world.refused(to(1, &[1, 2, 3])).contains("none of policy 'pair'"));
-    assert!(world.refused(to(3, &[1, 2])).contains("not live"));
+    assert!(world.refused(to(1, &[1, 2, 3])).contains("not listed in policy 'pair'"));
+    assert!(world.refused(to(3, &[1, 2])).contains("is down"));
     world.change_isr(queues[2], &[2]).unwrap();
-    assert!(world.refused(to(3, &[1, 2, 3])).contains("in sync in 2 of 3"));
+    assert!(world.refused(to(3, &[1, 2, 3])).contains("in sync for only 2 of 3"));
     world.change_isr(queues[2], &[2, 3]).unwrap();
     world.ok(to(3, &[1, 2, 3]));
     assert_eq!((primary(&world), leaders(&world, &queues)), (3, vec![2, 2, 2]), "each leader goes when it can");

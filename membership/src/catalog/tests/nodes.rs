@@ -89,7 +89,7 @@ fn a_new_disk_is_in_sync_with_nothing() {
     assert_eq!(old_process, (Some(process(1, 1)), false), "another disk does not prove the old process over");
 
     let text = world.refused(register(process(1, 9), 10));
-    assert!(text.contains("given up"), "{text}");
+    assert!(text.contains("is obsolete"), "{text}");
     assert_eq!(world.state.retired().collect::<Vec<_>>(), [member(1)]);
 }
 
@@ -137,13 +137,13 @@ fn a_node_is_forgotten_when_it_is_dead_and_nothing_depends_on_it() {
     let mut world = World::of(4);
     let queue = world.declare(durable("q"));
     let gone = world.declare(local("t", 1));
-    assert!(world.refused(forget(1, live(&[1, 2]), true)).contains("is alive"));
+    assert!(world.refused(forget(1, live(&[1, 2]), true)).contains("is running"));
     assert!(world.refused(forget(9, vec![], true)).contains("no such node"));
     world.ok(forget(1, live(&[2, 3, 4]), false));
     assert_eq!(world.shape(queue), "2 [2 3 4] {2 3} {}", "led on, and a new replica is on its way");
     assert!(world.state.queue(gone).is_none() && world.state.node(NodeId(1)).is_none());
     assert_eq!(world.changes.last(), Some(&Change::NodeForgotten(NodeId(1))));
-    assert!(world.refused(register(process(1, 2), 9)).contains("empty it to join anew"));
+    assert!(world.refused(register(process(1, 2), 9)).contains("empty it to join again"));
     world.ok(register(Process { incarnation: Incarnation(1), ..process(1, 1) }, 10));
 }
 
@@ -157,7 +157,7 @@ fn the_last_copy_is_given_up_only_with_force() {
     let (lost, stays) = (world.declare(durable("lost")), world.declare(durable("stays")));
     world.change_isr(lost, &[1]).unwrap();
     let text = world.refused(forget(1, live(&[2, 3]), false));
-    assert!(text.contains("last in-sync copy of 1 queue(s), 'lost' among them"), "{text}");
+    assert!(text.contains("last in-sync replica of 1 queue, including 'lost'"), "{text}");
     world.ok(forget(1, live(&[2, 3]), true));
     assert!(world.state.queue(lost).is_none());
     assert_eq!(world.shape(stays), "2 [2 3] {2 3} {}");
@@ -180,7 +180,7 @@ fn a_cluster_keeps_its_name() {
     let mut world = World::of(1);
     world.ok(Command::Form { cluster: "one".into() });
     world.ok(Command::Form { cluster: "one".into() });
-    assert!(world.refused(Command::Form { cluster: "two".into() }).contains("as 'one' before"));
+    assert!(world.refused(Command::Form { cluster: "two".into() }).contains("already formed as 'one'"));
     assert_eq!(world.state.cluster(), Some("one"));
 }
 
@@ -198,7 +198,7 @@ fn a_transient_queue_on_its_way_home_keeps_its_last_copy() {
     world.elect(&live(&[1]), &live(&[2, 3]));
     world.change_isr(queue, &[2]).unwrap();
     assert_eq!(world.shape(queue), "2 [1 2 3] {2} {}");
-    assert!(world.refused(forget(2, live(&[1, 3]), false)).contains("last in-sync copy"));
+    assert!(world.refused(forget(2, live(&[1, 3]), false)).contains("last in-sync replica"));
     world.ok(forget(2, live(&[1, 3]), true));
     assert!(world.state.queue(queue).is_none());
 }

@@ -231,7 +231,7 @@ fn a_late_declare_of_an_ended_process_is_refused() {
     let mut world = World::of(3);
     world.ok(register(process(1, 2), 9));
     let text = world.refused(Command::DeclareQueue(exclusive("x")));
-    assert!(text.contains("restarted or forgotten"), "{text}");
+    assert!(text.contains("restarted or deleted"), "{text}");
 }
 
 #[test]
@@ -253,7 +253,10 @@ fn a_queue_that_nobody_live_can_hold_is_refused() {
     let there = policy("p", "", 0, named(&["c"]), MinInSync::Count(1));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![there] });
     let text = world.refused(Command::DeclareQueue(DeclareQueue { live: live(&[1, 2]), ..durable("q") }));
-    assert_eq!(text, "PRECONDITION_FAILED - no node that policy names for queue 'q' in vhost '/' is alive");
+    assert_eq!(
+        text,
+        "PRECONDITION_FAILED - none of the nodes that the policy lists for queue 'q' in vhost '/' is running"
+    );
 }
 
 #[test]

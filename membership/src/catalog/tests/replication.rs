@@ -46,9 +46,12 @@ fn an_invalid_change_ends_with_a_higher_version_too() {
     let (mut world, id) = mirrored(2);
     world.change_isr(id, &[1]).unwrap();
     world.ok(register(Process { incarnation: Incarnation(7), ..process(2, 1) }, 9));
-    for (isr, why) in
-        [(&[2, 3][..], "leader is always in sync"), (&[1, 4], "no replica"), (&[1, 2], "another disk"), (&[], "leader")]
-    {
+    for (isr, why) in [
+        (&[2, 3][..], "leader is always in sync"),
+        (&[1, 4], "not a replica"),
+        (&[1, 2], "disk was replaced"),
+        (&[], "leader"),
+    ] {
         let (epoch, version) = compared(&world, id);
         let before = world.shape(id);
         let refusal = world.change_isr(id, isr).unwrap_err().text();

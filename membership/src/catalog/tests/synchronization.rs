@@ -85,7 +85,7 @@ fn what_synchronizes_by_itself_has_nothing_to_cancel() {
     assert_eq!(world.of_queue(id).manual, None);
     assert_eq!(sync(&mut world, id, true, &live(&[1, 2, 3])), Outcome::Planned(0));
     let cancel = Command::Synchronize { queue: id, on: false, live: live(&[1]) };
-    assert!(world.refused(cancel).contains("by itself"));
+    assert!(world.refused(cancel).contains("automatically"));
 }
 
 /// Whether a replica that may lack messages takes over when node 1, the leader, has been gone for

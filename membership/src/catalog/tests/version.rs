@@ -145,7 +145,7 @@ fn nodes_that_only_vote_have_no_queues() {
     }
     world.ok(voter(2));
     assert!(!world.state.node(NodeId(3)).unwrap().is_willing());
-    assert!(world.refused(Command::Drain { node: NodeId(3), drained: false }).contains("only votes"));
+    assert!(world.refused(Command::Drain { node: NodeId(3), drained: false }).contains("is a witness"));
 
     // It becomes a node like the others.
     world.ok(register(process(3, 3), 3));

@@ -57,7 +57,7 @@ impl<R: Source, W: AsyncWrite + Unpin + Send> Session<R, W> {
         let mut cleaned = (ctx.owns_queues && ctx.proposals.is_empty()).then(|| drop_owned(JoinSet::new()));
         // A node that is cut off hears nothing from its queues, and the link must not wait for that.
         if let End::SentOn(fault) = &end {
-            info!(text = fault.text, "a link is sent on");
+            info!(text = fault.text, "redirected a link to another node");
             ctx.out.frames.arguments(0, &closing::close(fault));
             closing::say_farewell(&mut wire, &mut ctx.out.frames, true, patience).await;
         }

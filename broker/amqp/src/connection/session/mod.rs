@@ -212,7 +212,7 @@ where
                 return Err(End::Asked);
             }
             match self.next_event().await {
-                Event::Read(Ok(0)) => return Err(End::Gone("closed without a goodbye".to_owned())),
+                Event::Read(Ok(0)) => return Err(End::Gone("client unexpectedly closed TCP connection".to_owned())),
                 Event::Read(Ok(octets)) => {
                     self.received += octets as u64;
                     self.heartbeat.heard = true;
@@ -397,7 +397,7 @@ where
         match payload {
             Payload::Heartbeat => Ok(()),
             Payload::Method(Method::ConnectionClose(close)) => {
-                debug!(code = close.reply_code, text = %close.reply_text, "the client closes");
+                debug!(code = close.reply_code, text = %close.reply_text, "the client is closing the connection");
                 self.closing = Some(Instant::now() + self.ctx.server.settings.close_timeout);
                 Ok(())
             }
@@ -429,13 +429,13 @@ where
                 self.expires = Some(expiry(&grants));
                 access.renew(grants);
                 let may_enter = access.check_vhost(&self.ctx.server.broker.catalog()).is_ok();
-                (!may_enter).then(|| format!("it gives no access to vhost '{}'", access.vhost))
+                (!may_enter).then(|| format!("the token grants no access to vhost '{}'", access.vhost))
             }
-            Ok(grants) => Some(format!("it is for user '{}'", grants.user)),
+            Ok(grants) => Some(format!("the token belongs to user '{}'", grants.user)),
             Err(error) => Some(error.to_string()),
         };
         if let Some(why) = why {
-            warn!(user = access.user, why, "a new access token is refused");
+            warn!(user = access.user, why, "rejected a new access token");
             let fault = Fault::not_allowed("New secret was refused by one of the backends");
             return Err(fault.in_method(connection::UpdateSecret::ID));
         }
