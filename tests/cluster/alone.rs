@@ -23,6 +23,9 @@ fn a_node_whose_others_have_died_does_not_say_that_all_is_well() {
     let status = cluster.ask(Node(1), &["status"]);
     assert_eq!(status.status.code(), Some(0), "it was answered");
     assert!(names_the_others(&String::from_utf8_lossy(&status.stdout)), "{status:?}");
+    let strict = cluster.ask(Node(1), &["status", "--strict"]);
+    assert_eq!(strict.status.code(), Some(1), "{strict:?}");
+    assert!(String::from_utf8_lossy(&strict.stdout).contains("problem: node-1 is unavailable"), "{strict:?}");
     let queues = cluster.json(Node(1), "/api/queues").unwrap();
     assert_eq!(queues[0]["state"], "down");
     assert!(names_the_others(queues[0]["why"].as_str().unwrap()), "{queues}");

@@ -1,6 +1,6 @@
 //! Nodes that are killed, alone or all at once, find their role and their data again.
 
-use warren_tests::processes::{Cluster, Node, warren};
+use warren_tests::processes::{Cluster, Node, eventually, warren};
 
 /// Publishes this many messages with confirms to the queue `kept-0`, through a node.
 pub(crate) fn fill(cluster: &Cluster, node: Node, messages: &str) {
@@ -29,6 +29,16 @@ pub(crate) fn the_queue(cluster: &Cluster, node: Node) -> String {
     queues[0]["name"].as_str().unwrap().to_owned()
 }
 
+/// Waits until `warren status --strict` exits with this status and reports exactly these problems.
+fn await_strict_status(cluster: &Cluster, node: Node, code: i32, problems: &[&str]) {
+    eventually("the expected strict status", || {
+        let output = cluster.ask(node, &["status", "--strict", "--json"]);
+        let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let is_expected = output.status.code() == Some(code) && found["problems"] == serde_json::json!(problems);
+        if is_expected && found["nodes"].is_array() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
 #[test]
 fn a_killed_leader_is_replaced_and_comes_back_as_a_mirror() {
     let mut cluster = Cluster::start(3);
@@ -43,7 +53,11 @@ fn a_killed_leader_is_replaced_and_comes_back_as_a_mirror() {
     assert!(after["epoch"].as_u64() > before["epoch"].as_u64(), "{before} {after}");
     assert_eq!(after["ready"], 1000);
     assert!(after["why"].as_str().unwrap().contains(&format!("node-{} is not in sync", leader.0)), "{after}");
+    let down = format!("node-{} is down", leader.0);
+    await_strict_status(&cluster, other, 1, &[&down, "1 queue with a replica out of sync"]);
+    assert_eq!(cluster.ask(other, &["status"]).status.code(), Some(0), "only --strict checks health");
     cluster.restart(leader);
+    await_strict_status(&cluster, other, 0, &[]);
     let healed = cluster.await_in_sync(other, &name, 3);
     assert_eq!(healed["ready"], 1000);
     assert_eq!(healed["id"], before["id"]);

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
+use serde::{Deserialize, Serialize};
 use warren_management::model::{ClusterView, NodeRow};
+use warren_replication::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};
@@ -12,27 +14,99 @@ use super::{CliError, output};
 pub(super) struct Args {
     #[command(flatten)]
     target: Target,
+    /// Exit with status 1 if the cluster is degraded: a node is down or has an alarm, a queue is down, has a replica
+    /// out of sync or has an unacknowledged unclean takeover, or a shovel or federation link cannot connect.
+    #[arg(long)]
+    strict: bool,
+}
+
+/// The JSON document of `--strict`.
+#[derive(Serialize)]
+struct Checked {
+    #[serde(flatten)]
+    view: ClusterView,
+    problems: Vec<String>,
+}
+
+/// The counts in the response of `/api/unwell`.
+#[derive(Default, Deserialize)]
+struct Degraded {
+    queues: DegradedQueues,
+    links: Vec<serde::de::IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+struct DegradedQueues {
+    down: Count,
+    short: Count,
+    behind: Count,
+    unclean: Count,
+}
+
+#[derive(Default, Deserialize)]
+struct Count {
+    count: usize,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let view: ClusterView = Client::new(&args.target).get("/api/nodes", &[])?;
-    output::show(view, show)?;
-    Ok(ExitCode::SUCCESS)
+    let client = Client::new(&args.target);
+    let view: ClusterView = client.get("/api/nodes", &[])?;
+    if !args.strict {
+        output::show(view, show)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    // During an outage, the node's view of queues and links is stale.
+    let degraded = if view.outage.is_some() { Degraded::default() } else { client.get("/api/unwell", &[])? };
+    let problems = problems(&view, &degraded);
+    let code = if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    output::show(Checked { view, problems }, |Checked { view, problems }| {
+        show(view)?;
+        problems.iter().try_for_each(|problem| output::say(&format!("problem: {problem}")))
+    })?;
+    Ok(code)
+}
+
+fn problems(view: &ClusterView, Degraded { queues, links }: &Degraded) -> Vec<String> {
+    let mut problems = Vec::new();
+    if view.outage.is_some() {
+        problems.push(format!("{} is unavailable", view.answered_by));
+    }
+    if view.raft_leader.is_none() {
+        problems.push("the catalog has no leader".to_owned());
+    }
+    for NodeRow { name, alive, alarms, .. } in &view.nodes {
+        if !alive {
+            problems.push(format!("{name} is down"));
+        }
+        problems.extend(alarms.iter().map(|alarm| format!("{name} has an alarm: {alarm}")));
+    }
+    for (count, noun, state) in [
+        (queues.down.count, "queue", "without a leader"),
+        (queues.short.count, "queue", "below min-in-sync"),
+        (queues.behind.count, "queue", "with a replica out of sync"),
+        (queues.unclean.count, "queue", "with an unacknowledged unclean takeover"),
+        (links.len(), "link", "unable to connect"),
+    ] {
+        if count > 0 {
+            problems.push(format!("{} {state}", plural(count, noun)));
+        }
+    }
+    problems
 }
 
 /// Shows the cluster as a table.
 pub(super) fn show(view: ClusterView) -> Result<(), CliError> {
-    let leader = view.raft_leader.as_deref().unwrap_or("nobody");
-    output::say(&format!("cluster {} as {} sees it; the catalog is led by {leader}", view.cluster, view.answered_by))?;
+    let leader = view.raft_leader.as_deref().unwrap_or("none");
+    output::say(&format!("cluster {}, reported by {}; catalog leader: {leader}", view.cluster, view.answered_by))?;
     if let Some(outage) = &view.outage {
-        output::say(&format!("{} serves nobody now: {outage}", view.answered_by))?;
+        output::say(&format!("{} is unavailable: {outage}", view.answered_by))?;
     }
-    let header = ["node", "zone", "state", "catalog", "leads", "alarms", "amqp", "http", "version"];
+    let header = ["node", "zone", "state", "catalog role", "queue leaders", "alarms", "amqp", "http", "version"];
     let nodes = view.nodes.len();
     output::table(header, view.nodes.into_iter().map(row))?;
     if nodes == 2 {
         // §6.9
-        output::say("nothing is served when either of two nodes is down. A third, even a small one, helps")?;
+        output::say("a two-node cluster is unavailable when either node is down; add a third node or a witness")?;
     }
     Ok(())
 }
