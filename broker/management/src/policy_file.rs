@@ -256,11 +256,14 @@ pub(super) async fn explain(
 ) -> Result<Json<Explanation>, ApiError> {
     let catalog = api.cluster.catalog();
     user.check(&catalog, &which.vhost)?;
+    // An explanation names every policy that it is given, including those of other virtual hosts.
+    let visible = catalog.policies().iter().filter(|policy| user.sees(&catalog, &policy.vhost));
+    let policies = Policies::new(0, visible.cloned().collect());
     let found = catalog.queue_named(&which.vhost, &which.queue).ok();
     let Some((_, queue)) = found else {
-        return Ok(Json(policy::explain(catalog.policies(), &which.vhost, &which.queue, QueueType::default())));
+        return Ok(Json(policy::explain(&policies, &which.vhost, &which.queue, QueueType::default())));
     };
-    let mut explanation = policy::explain_queue(catalog.policies(), queue);
+    let mut explanation = policy::explain_queue(&policies, queue);
     let names = |nodes: &mut dyn Iterator<Item = warren_replication::types::NodeId>| {
         nodes.map(|node| queues::node_name(&catalog, node)).collect::<Vec<_>>().join(", ")
     };
