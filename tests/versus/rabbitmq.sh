@@ -7,6 +7,7 @@
 #   rabbitmq_signal NAME        sends all nodes a signal: STOP, and CONT within half a minute, leaves others the machine
 #   rabbitmq_stop               stops what was started
 # rabbitmq_plugins (names with commas) and rabbitmq_config (lines) are taken if they are set.
+# rabbitmq_unmirrored=1 omits the policy, which RabbitMQ 4 rejects.
 
 rabbitmq_bin=/usr/lib/rabbitmq/bin
 rabbitmq_dir=
@@ -81,6 +82,7 @@ rabbitmq_start() {
         }
     done
     rabbitmq_node 1 "$rabbitmq_bin/rabbitmqctl" --quiet await_online_nodes "$nodes"
+    if [[ -n ${rabbitmq_unmirrored:-} ]]; then return; fi
     rabbitmq_node 1 "$rabbitmq_bin/rabbitmqctl" --quiet set_policy --apply-to queues \
         mirrored '^mirrored' '{"ha-mode":"all","ha-sync-mode":"automatic"}'
 }

@@ -1,0 +1,71 @@
+"""An HTTP client that keeps its connection open."""
+
+import base64
+import http.client
+import json
+from typing import NamedTuple
+
+OK = "ok"
+GUEST = ("guest", "guest")
+
+
+class Reply(NamedTuple):
+    """The result of a request or an AMQP method: OK for any success, otherwise the status or reply code."""
+
+    outcome: str
+    text: str
+
+
+class Request(NamedTuple):
+    """A path without a leading slash is below /api/. A text body is sent as a form, any other as JSON."""
+
+    method: str
+    path: str
+    body: object = None
+
+    @property
+    def target(self) -> str:
+        return self.path if self.path.startswith("/") else f"/api/{self.path}"
+
+
+class Endpoint:
+    """One node, and the form in which it is asked to respond."""
+
+    def __init__(self, form: str, http_port: int, amqp_port: int, accept: str = "*/*"):
+        self.form, self.accept = form, accept
+        self.amqp = ("127.0.0.1", amqp_port)
+        self.http = http.client.HTTPConnection("127.0.0.1", http_port, timeout=60)
+
+    def exchange(self, request: Request, login: tuple[str, str] | None, accept: str) -> tuple[int, str, str]:
+        """Returns the status, headers and body of the response."""
+        headers, body = {"Accept": accept}, None
+        if login:
+            headers["Authorization"] = "Basic " + base64.b64encode(":".join(login).encode()).decode()
+        if isinstance(request.body, str):
+            headers["Content-Type"], body = "application/x-www-form-urlencoded", request.body.encode()
+        elif request.body is not None:
+            headers["Content-Type"], body = "application/json", json.dumps(request.body).encode()
+        try:
+            self.http.request(request.method, request.target, body, headers)
+            response = self.http.getresponse()
+        except ConnectionError:
+            # Servers close idle connections, and those whose last request body they did not read.
+            self.http.close()
+            self.http.request(request.method, request.target, body, headers)
+            response = self.http.getresponse()
+        return response.status, str(response.getheaders()), response.read().decode(errors="replace")
+
+    def send(self, request: Request, login: tuple[str, str] | None) -> Reply:
+        """Sends a request of the matrix."""
+        status, headers, body = self.exchange(request, login, self.accept)
+        return Reply(OK if status < 400 else str(status), f"{body}\n{headers}")
+
+    def administer(self, request: Request):
+        """Sends a request as guest. It must succeed, but deleting a missing object is not an error."""
+        status, _, body = self.exchange(request, GUEST, "*/*")
+        if status >= 400 and (request.method, status) != ("DELETE", 404):
+            raise OSError(f"{request.method} {request.target}: {status} {body}")
+        return json.loads(body) if body else None
+
+    def get(self, path: str):
+        return self.administer(Request("GET", path))
