@@ -108,6 +108,12 @@ pub(super) fn show(view: ClusterView) -> Result<(), CliError> {
         // §6.9
         output::say("a two-node cluster is unavailable when either node is down; add a third node or a witness")?;
     }
+    if !view.unowned_links.is_empty() {
+        output::say(
+            "these links have no owner and reach another vhost with full rights; delete them, or set them again:",
+        )?;
+        view.unowned_links.iter().try_for_each(|link| output::say(&format!("  {link}")))?;
+    }
     Ok(())
 }
 

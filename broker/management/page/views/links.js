@@ -34,6 +34,12 @@ const STATUS = [
   },
   { name: 'Node', show: (row) => row.node },
   {
+    name: 'Owner',
+    small: true,
+    hint: 'The user whose permissions the link has',
+    show: (row) => row.owner ?? '(operator)',
+  },
+  {
     name: 'Last error',
     text: true,
     show: (row) => row.last_error && [row.last_error, ' (', moment(row.last_error_at * 1000), ')'],
