@@ -8,7 +8,8 @@
 # Clients connect to the service `warren`. docs/install.md covers scaling,
 # volume expansion and upgrades.
 
-# By this name the nodes find each other, also before they are ready.
+# The nodes discover each other through this Service. It must list pods that are not ready:
+# a node without a majority counts the addresses to learn whether pods remain to be created.
 apiVersion: v1
 kind: Service
 metadata:
@@ -121,6 +122,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Fails on a node without a majority, unless that would keep the StatefulSet from
+          # creating the missing pods. Do not use /health here: a cold start would never finish.
           readinessProbe:
             httpGet: {path: /health/ready, port: http}
             periodSeconds: 5

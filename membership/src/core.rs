@@ -14,7 +14,7 @@ use warren_store::Database;
 use crate::clock;
 use crate::config::MembershipConfig;
 use crate::form::Promise;
-use crate::gossip::Gossip;
+use crate::gossip::{Gossip, Roster};
 use crate::lease::table::LeaseTable;
 use crate::liveness::Liveness;
 use crate::peers::Peers;
@@ -58,6 +58,8 @@ pub(crate) struct Core {
     pub(crate) waiting: Waiting,
     /// Another node has refused this one its vote, because it has more of the catalog's log.
     pub(crate) outrun: Arc<AtomicBool>,
+    /// The processes in gossip. Unlike [`Core::gossip`], it is set before the disk has been checked.
+    pub(crate) roster: OnceLock<watch::Receiver<Arc<Roster>>>,
     raft: OnceLock<Raft>,
     gossip: OnceLock<Gossip>,
 }
@@ -96,6 +98,7 @@ impl Core {
             promise: Mutex::default(),
             waiting: Waiting::default(),
             outrun: Arc::default(),
+            roster: OnceLock::new(),
             raft: OnceLock::new(),
             gossip: OnceLock::new(),
             config,

@@ -3,7 +3,7 @@
 //!
 //! * [`catalog`]: the agreed state, as a pure state machine; `raft/` replicates it.
 //! * [`placement`]: which nodes a queue should live on. Pure.
-//! * `gossip.rs`, `liveness.rs`: which nodes seem alive.
+//! * `gossip.rs`, `liveness.rs`: which nodes seem alive. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6).
 //!   `elections.rs`: elections of the catalog's own leader.
 //! * `form.rs`: forming a new cluster. `join.rs`: joining one, and registering. `waiting.rs`: what
@@ -24,6 +24,7 @@ pub mod placement;
 
 mod controller;
 mod core;
+mod discovery;
 mod elections;
 mod form;
 mod gossip;
@@ -67,6 +68,7 @@ use crate::start::Prepared;
 
 pub use crate::config::{MembershipConfig, Timing};
 pub use crate::controller::{View, decide};
+pub use crate::discovery::Discovery;
 pub use crate::gossip::Load;
 pub use crate::greeting::{Greeted, greet};
 pub use crate::propose::ProposeError;
@@ -298,6 +300,11 @@ impl Membership {
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeView> {
         view::nodes(&self.inner.core)
+    }
+
+    /// Looks for other nodes in DNS and at their membership ports. This may take a few seconds.
+    pub async fn discover(&self) -> Discovery {
+        discovery::discover(&self.inner.core).await
     }
 
     /// Reports that streams to a process were reset. Cheap, so call it for every reset. If the process does

@@ -93,6 +93,7 @@ pub(crate) async fn run(
         raft::vouches::remembered(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let gossip =
         Gossip::start(&core.config, listen, record(&core), &remembered).await.map_err(MembershipError::Gossip)?;
+    core.roster.get_or_init(|| gossip.roster());
     rollback::look(&core, &gossip, &remembered).await?;
     gossip.amend(|record| record.in_doubt = false).await;
     let (raft, led) = start_raft(&core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;

@@ -20,6 +20,8 @@ fn a_node_whose_others_have_died_does_not_say_that_all_is_well() {
         Err(text) if names_the_others(&text) => Ok(()),
         other => Err(format!("{other:?}")),
     });
+    let ready = cluster.text(Node(1), "/health/ready").unwrap_err();
+    assert!(ready.starts_with("503"), "{ready}");
     let status = cluster.ask(Node(1), &["status"]);
     assert_eq!(status.status.code(), Some(0), "it was answered");
     assert!(names_the_others(&String::from_utf8_lossy(&status.stdout)), "{status:?}");

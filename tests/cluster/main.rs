@@ -9,6 +9,7 @@ mod backups;
 mod disks;
 mod drilling;
 mod forming;
+mod guards;
 mod operating;
 mod policies;
 mod primary_backup;

@@ -6,6 +6,7 @@ mod address;
 mod error;
 mod load;
 mod mend;
+mod network;
 mod secret;
 mod source;
 mod text;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use error::{ConfigError, Problem, list};
 pub use load::{load, options};
 pub use mend::{mended, take};
+pub use network::Network;
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};
 pub use units::{Period, Share, Size, UnitError};
@@ -204,6 +206,8 @@ pub struct HttpConfig {
     pub key: Option<PathBuf>,
     /// Whether other machines are also answered without TLS.
     pub admit_without_tls: bool,
+    /// Addresses and CIDR networks of reverse proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<Network>,
     /// Absent = that of release 0.1.0 if it has made the data folder, otherwise RabbitMQ's.
     pub dialect: Option<Dialect>,
 }
@@ -441,6 +445,7 @@ impl Default for HttpConfig {
             certificate: None,
             key: None,
             admit_without_tls: false,
+            trusted_proxies: Vec::new(),
             dialect: None,
         }
     }

@@ -5,9 +5,8 @@
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
 //!   `local_channel.rs`, `local_publish.rs`: a channel and a publish for requests without a connection
 //! - `tally.rs`: counters of what clients do; `clients.rs`: reports on connections and channels
-//! - `auth.rs`: finds out who clients are; `passwords.rs`: compares passwords with their hashes;
-//!   `hashes.rs`: hashes that others have made; `guesses.rs`: slows down those who guess;
-//!   `refused.rs`: logs clients that are turned away
+//! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
+//!   `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
 //!   recognize each other; `vhosts.rs`: metadata of virtual hosts
 //! - `standby.rs`: whether this site is the active one or a standby
@@ -36,7 +35,6 @@ pub mod direct;
 pub mod events;
 pub mod firehose;
 mod first_death;
-mod guesses;
 pub mod hashes;
 pub mod identity;
 pub mod local_channel;
@@ -54,6 +52,7 @@ pub mod shard;
 pub mod sites;
 pub mod standby;
 pub mod tally;
+mod throttle;
 pub mod traces;
 pub mod transfer;
 pub mod vhosts;

@@ -1,36 +1,26 @@
-//! Compares passwords with the hashes in the catalog.
-//!
-//! Hashing is slow on purpose. So what a password was last time is remembered for a while, right or
-//! wrong: clients that come back, and those that repeat an old password for ever, cost nothing. Only
-//! a password that was not seen lately is a guess, of which each address has but a few
-//! ([`crate::guesses`]).
+//! Checks passwords against the hashes in the catalog. Hashing is slow on purpose, so `throttle.rs`
+//! caches the results and limits the attempts of each address.
 
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hasher};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argon2::password_hash::SaltString;
 use argon2::password_hash::rand_core::OsRng;
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
-use bytes::{BufMut, Bytes, BytesMut};
-use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
+use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use crate::guesses::Guesses;
 use crate::hashes;
+use crate::throttle::{Decision, Throttle};
 
-/// How long a password is remembered after its last use.
-const REMEMBER_FOR: Duration = Duration::from_secs(60 * 60);
-/// The most right passwords to remember, and the most wrong ones.
-const REMEMBERED: usize = 4096;
-/// How many hashes to compute at the same time: each takes a core and some 20 MB.
-const HASHES_AT_ONCE: usize = 2;
+/// Each hash computation takes a core and about 20 MB.
+const MAX_CONCURRENT_HASHES: usize = 2;
 
-/// What the passwords of unknown users are compared with, so that the time does not tell that there
-/// is no such user. No password is known that fits it.
-const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGlzIGhlcmU$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+/// Passwords of unknown users are checked against this hash, so that the response time does not reveal
+/// which users exist. No known password matches it.
+const DUMMY_HASH: &str =
+    "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGlzIGhlcmU$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// A login by password.
 #[derive(Clone, Copy)]
@@ -48,62 +38,27 @@ pub struct Attempt<'a> {
 /// Why a password is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
-    /// As in RabbitMQ.
-    #[error("an empty password is never right")]
+    /// As in RabbitMQ, an empty password never logs in.
+    #[error("the password is empty")]
     Empty,
-    /// Which of both it is, is not told.
-    #[error("no such user, or another password")]
+    /// The error does not reveal whether the user exists.
+    #[error("unknown user or wrong password")]
     Wrong,
-    /// It may be right, but was not looked at.
-    #[error("too many wrong passwords came from this address: try again in {} s", .0.as_secs() + 1)]
+    /// The address is throttled for this long. The password may be correct.
+    #[error("too many failed logins from this address: try again in {} s", .0.as_secs() + 1)]
     TooMany(Duration),
 }
 
-/// Checks passwords. They are remembered as a keyed fingerprint of user, hash and password.
+/// Checks passwords, with login throttling.
 #[derive(Debug)]
 pub struct Passwords {
-    keys: [RandomState; 2],
-    right: Remembered,
-    wrong: Remembered,
-    guesses: Guesses,
-    hashing: Semaphore,
-}
-
-/// Fingerprints, each with its last use.
-#[derive(Debug, Default)]
-struct Remembered(Mutex<FxHashMap<u128, Instant>>);
-
-impl Remembered {
-    fn has(&self, fingerprint: u128) -> bool {
-        let mut known = self.0.lock();
-        let used = known.get_mut(&fingerprint).filter(|used| used.elapsed() < REMEMBER_FOR);
-        used.map(|used| *used = Instant::now()).is_some()
-    }
-
-    fn add(&self, fingerprint: u128) {
-        let mut known = self.0.lock();
-        if known.len() >= REMEMBERED {
-            known.retain(|_, used| used.elapsed() < REMEMBER_FOR);
-        }
-        // What is used all the time is never the oldest.
-        if known.len() >= REMEMBERED
-            && let Some(oldest) = known.iter().min_by_key(|(_, used)| **used).map(|(oldest, _)| *oldest)
-        {
-            known.remove(&oldest);
-        }
-        known.insert(fingerprint, Instant::now());
-    }
+    throttle: Arc<Throttle>,
+    hashing: Arc<Semaphore>,
 }
 
 impl Default for Passwords {
     fn default() -> Self {
-        Self {
-            keys: [RandomState::new(), RandomState::new()],
-            right: Remembered::default(),
-            wrong: Remembered::default(),
-            guesses: Guesses::default(),
-            hashing: Semaphore::new(HASHES_AT_ONCE),
-        }
+        Self { throttle: Arc::default(), hashing: Arc::new(Semaphore::new(MAX_CONCURRENT_HASHES)) }
     }
 }
 
@@ -111,61 +66,44 @@ impl Passwords {
     /// Checks a password.
     ///
     /// # Errors
-    /// It is not right, or too many wrong ones came from the same address.
+    /// The password is wrong, or the client's address is throttled.
     pub async fn verify(&self, attempt: Attempt<'_>) -> Result<(), PasswordError> {
         let Attempt { user, hash, password, from } = attempt;
         if password.is_empty() {
             return Err(PasswordError::Empty);
         }
-        let compared = hash.unwrap_or(NOBODY);
-        let fingerprint = self.fingerprint([user.as_bytes(), compared.as_bytes(), password]);
-        // Asked again when it is this one's turn: many clients of one user may come at once.
-        let foregone = || {
-            if self.right.has(fingerprint) {
-                return Some(Ok(()));
-            }
-            if self.wrong.has(fingerprint) {
-                return Some(Err(PasswordError::Wrong));
-            }
-            self.guesses.may_try(from, user, Instant::now()).err().map(|wait| Err(PasswordError::TooMany(wait)))
+        let (user_exists, hash) = (hash.is_some(), hash.unwrap_or(DUMMY_HASH));
+        let keys = self.throttle.keys(from, user, hash, password);
+        let without_hashing = || match self.throttle.decide(keys, Instant::now()) {
+            Decision::Accept => Some(Ok(())),
+            Decision::Reject => Some(Err(PasswordError::Wrong)),
+            Decision::Throttle(wait) => Some(Err(PasswordError::TooMany(wait))),
+            Decision::Verify => None,
         };
-        if let Some(known) = foregone() {
-            return known;
+        if let Some(result) = without_hashing() {
+            return result;
         }
         // The semaphore is never closed.
-        let _turn = self.hashing.acquire().await;
-        if let Some(known) = foregone() {
-            return known;
+        let permit = Arc::clone(&self.hashing).acquire_owned().await;
+        // Another client may have sent the same password in the meantime.
+        if let Some(result) = without_hashing() {
+            return result;
         }
-        let (compared, tried) = (compared.to_owned(), password.clone());
-        let matches = tokio::task::spawn_blocking(move || matches_hash(&compared, &tried)).await.unwrap_or(false);
-        if matches && hash.is_some() {
-            self.right.add(fingerprint);
-            self.guesses.right(from, user);
-            return Ok(());
-        }
-        self.wrong.add(fingerprint);
-        self.guesses.wrong(from, user, Instant::now());
-        Err(PasswordError::Wrong)
-    }
-
-    fn fingerprint(&self, parts: [&[u8]; 3]) -> u128 {
-        let mut text = BytesMut::new();
-        for part in parts {
-            text.put_u64(part.len() as u64);
-            text.put_slice(part);
-        }
-        self.keys.iter().fold(0, |sum, key| {
-            let mut hasher = key.build_hasher();
-            hasher.write(&text);
-            sum << 64 | u128::from(hasher.finish())
-        })
+        let (throttle, hash, password) = (Arc::clone(&self.throttle), hash.to_owned(), password.clone());
+        // The task owns the permit and records the result, because it outlives a client that disconnects.
+        let checked = tokio::task::spawn_blocking(move || {
+            let is_correct = matches_hash(&hash, &password) && user_exists;
+            throttle.record(keys, is_correct, Instant::now());
+            drop(permit);
+            is_correct
+        });
+        if checked.await.unwrap_or(false) { Ok(()) } else { Err(PasswordError::Wrong) }
     }
 }
 
 /// Why a password was not hashed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the password cannot be kept: {0}")]
+#[error("cannot hash the password: {0}")]
 pub struct HashError(String);
 
 /// Hashes a password for the catalog: a PHC string (argon2id, with a new salt). Hashing is slow on
@@ -175,7 +113,7 @@ pub struct HashError(String);
 /// The password is empty, the system gives no randomness, or the node is stopping.
 pub async fn hash(password: String) -> Result<String, HashError> {
     if password.is_empty() {
-        return Err(HashError("it is empty, and so never right".to_owned()));
+        return Err(HashError("it is empty".to_owned()));
     }
     let hashed = tokio::task::spawn_blocking(move || {
         let salt = SaltString::generate(&mut OsRng);
@@ -195,8 +133,6 @@ fn matches_hash(hash: &str, password: &[u8]) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::Arc;
-
     use argon2::{Algorithm, Params, Version};
 
     use super::*;
@@ -215,13 +151,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_empty_password_is_neither_kept_nor_right() {
+    async fn an_empty_password_is_neither_hashed_nor_accepted() {
         assert!(hash(String::new()).await.is_err());
         assert_eq!(verify(&Passwords::default(), Some(&make("")), "").await, Err(PasswordError::Empty));
     }
 
     #[tokio::test]
-    async fn only_the_right_password_of_the_present_hash_is_right() {
+    async fn only_the_password_of_the_current_hash_is_accepted() {
         let (old, new) = (make("old"), make("new"));
         let passwords = Passwords::default();
         for _ in 0..2 {
@@ -231,15 +167,15 @@ mod tests {
             }
             assert_eq!(verify(&passwords, None, "old").await, Err(PasswordError::Wrong));
         }
-        assert!(PasswordHash::new(NOBODY).is_ok(), "it takes as long as any other");
+        assert!(PasswordHash::new(DUMMY_HASH).is_ok(), "an invalid hash would be rejected faster");
     }
 
     #[tokio::test]
-    async fn guesses_are_slowed_and_known_passwords_are_none() {
+    async fn new_passwords_are_throttled_and_repeated_ones_are_not() {
         let hash = make("right");
         let passwords = Passwords::default();
         for _ in 0..50 {
-            // A client that was not told of its new password.
+            // A client that still has the old password.
             assert_eq!(verify(&passwords, Some(&hash), "stale").await, Err(PasswordError::Wrong));
         }
         verify(&passwords, Some(&hash), "right").await.unwrap();
@@ -249,13 +185,13 @@ mod tests {
         }
         assert_eq!(guessed, 10);
         verify(&passwords, Some(&hash), "right").await.unwrap();
-        let stranger = verify(&passwords, Some(&make("other")), "other").await.unwrap_err();
-        assert_eq!(stranger.to_string(), "too many wrong passwords came from this address: try again in 10 s");
+        let error = verify(&passwords, Some(&make("other")), "other").await.unwrap_err();
+        assert!(matches!(error, PasswordError::TooMany(_)), "{error}");
     }
 
-    /// After a failover all clients come at once.
+    /// After a failover all clients reconnect together.
     #[tokio::test]
-    async fn all_clients_of_a_user_may_come_at_once() {
+    async fn concurrent_logins_of_one_user_are_not_throttled() {
         let (passwords, hash) = (Arc::new(Passwords::default()), make("right"));
         let all = (0..100).map(|_| {
             let (passwords, hash) = (Arc::clone(&passwords), hash.clone());

@@ -127,6 +127,11 @@ impl ExchangeTallies {
         Arc::clone(self.0.lock().entry((vhost.to_owned(), exchange.to_owned())).or_default())
     }
 
+    /// Drops the counters of a deleted exchange, so that a new one with its name starts at zero.
+    pub fn remove(&self, vhost: &str, exchange: &str) {
+        self.0.lock().remove(&(vhost.to_owned(), exchange.to_owned()));
+    }
+
     /// Published and routed messages by vhost and name. Forgets exchanges that no longer exist.
     pub fn sums(&self, is_there: impl Fn(&str, &str) -> bool) -> Vec<(String, String, u64, u64)> {
         let mut exchanges = self.0.lock();

@@ -37,16 +37,12 @@ pub(super) async fn live() -> Json<Value> {
     ok()
 }
 
-/// Succeeds if the next node may be started or stopped: this one serves clients, or it has done all
-/// that it can before more of the others are up.
+/// Succeeds if the node serves clients, or if an orchestrator must start more nodes before it can.
 pub(super) async fn ready(Shared(api): Shared<Api>) -> Response {
-    let Err(reason) = api.cluster.health() else { return ok().into_response() };
-    let nodes = api.cluster.nodes();
-    let up = nodes.iter().filter(|node| node.alive).count();
-    if api.cluster.is_stopping() || up > nodes.len() / 2 {
-        return failed(&reason, json!({}));
+    match api.cluster.health() {
+        Err(reason) if api.cluster.is_stopping() || !api.cluster.awaits_peers() => failed(&reason, json!({})),
+        _ => ok().into_response(),
     }
-    ok().into_response()
 }
 
 fn ok() -> Json<Value> {

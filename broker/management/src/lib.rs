@@ -14,6 +14,8 @@
 //!   error responses; `audit.rs`: the audit log; `dialect.rs`: the answers of release 0.1.0
 //! - `page.rs`: serves the files of the management page, which are in `page/`; `sessions.rs`: keeps its
 //!   users logged in; `timeline.rs`: what happened lately
+//! - `listener.rs`: connections and TLS; `proxies.rs`: client addresses behind trusted proxies;
+//!   `body_limit.rs`: limits on request bodies
 //! - `traces.rs`: finds out where a message has been
 //! - `unwell.rs`: which queues need attention; `drills.rs`: faults on purpose, on test clusters
 //! - `local.rs`: requests between nodes; `reach.rs`: how they reach each other
@@ -29,6 +31,7 @@ mod audit;
 mod authentication;
 mod backup;
 mod bindings;
+mod body_limit;
 pub mod client;
 mod clients;
 mod common;
@@ -63,6 +66,7 @@ mod permissions;
 mod policies;
 pub mod policy;
 mod policy_file;
+mod proxies;
 mod queues;
 mod rates;
 mod reach;
@@ -104,7 +108,7 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::Tally;
 use warren_broker::traces::Noted;
-use warren_config::Dialect;
+use warren_config::{Dialect, Network};
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_replication::types::{NodeId, Process, QueueId, RemoteQueue};
 use warren_shard::step::QueueStatus;
@@ -118,6 +122,7 @@ use listener::{Caller, admit, connections};
 use local::Nodes;
 use model::NodeRow;
 pub use model::Resources;
+use proxies::Proxies;
 use queues::Listings;
 use rates::Rates;
 use sampler::Sampler;
@@ -157,6 +162,11 @@ pub trait Cluster: Broker {
 
     /// Whether the node is shutting down, on request or by itself.
     fn is_stopping(&self) -> bool;
+
+    /// Whether the node cannot serve until an orchestrator starts more nodes.
+    fn awaits_peers(&self) -> bool {
+        false
+    }
 
     /// The listeners in service: the protocol, as RabbitMQ names it, and the address.
     fn listeners(&self) -> Vec<(&'static str, SocketAddr)>;
@@ -237,6 +247,11 @@ pub trait Cluster: Broker {
 
     /// Users who may log in from the node's own machine only.
     fn loopback_users(&self) -> &[String];
+
+    /// The proxies whose `X-Forwarded-For` header is trusted.
+    fn trusted_proxies(&self) -> &[Network] {
+        &[]
+    }
 
     /// The links that this node runs: shovels, federation, and links to other sites.
     fn links(&self) -> Vec<(Arc<LinkPlan>, Snapshot)>;
@@ -419,13 +434,15 @@ impl Management {
         encryption: Option<Encryption>,
     ) -> std::io::Result<()> {
         let api = self.0;
+        let proxies = Proxies::new(api.cluster.trusted_proxies(), encryption.as_ref());
         let scraped = async {
             let Some(listener) = metrics else { return std::future::pending().await };
-            let service = routes::metrics(api.clone()).into_make_service_with_connect_info::<Caller>();
+            let service =
+                proxies.in_front_of(routes::metrics(api.clone())).into_make_service_with_connect_info::<Caller>();
             axum::serve(connections(listener, SCRAPERS, encryption.clone()), service).await
         };
         // Normalizes the path before the router sees it.
-        let service = MapRequest::new(routes::router(api.clone()), routes::tidy);
+        let service = MapRequest::new(proxies.in_front_of(routes::router(api.clone())), routes::tidy);
         let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
         tokio::select! {
             served = axum::serve(connections(listener, most, encryption.clone()), service) => served,

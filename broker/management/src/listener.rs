@@ -25,8 +25,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_rustls::server::TlsStream;
 
-use super::ApiError;
 use super::page::FORWARDED_PROTO;
+use super::{ApiError, body_limit};
 
 /// A connection is closed if nothing goes over it for this long. No request waits as long for the first
 /// octet of its response.
@@ -48,7 +48,7 @@ pub struct Encryption {
 /// Who has connected, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Caller {
-    /// The address.
+    /// The client's address. Behind a trusted proxy it is the address that the proxy reports.
     pub(super) address: SocketAddr,
     /// Whether others can read the connection, and the node answers only those who encrypt.
     pub(super) is_exposed: bool,
@@ -142,7 +142,8 @@ impl Connected<IncomingStream<'_, Bounded>> for Caller {
     }
 }
 
-/// Answers clients whose requests others can read as far as that does no harm.
+/// Applies the rules of every listener: exposed connections get health checks only, and request bodies
+/// are limited.
 pub(super) async fn admit(ConnectInfo(caller): ConnectInfo<Caller>, mut request: Request, next: Next) -> Response {
     if caller.is_encrypted {
         // As a proxy says it that encrypts for this node.
@@ -150,7 +151,7 @@ pub(super) async fn admit(ConnectInfo(caller): ConnectInfo<Caller>, mut request:
     }
     let path = request.uri().path();
     if !caller.is_exposed || path.starts_with("/health") {
-        return next.run(request).await;
+        return body_limit::enforce(request, next).await;
     }
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let encrypted = host.map(|host| format!("https://{host}{}", request.uri()));

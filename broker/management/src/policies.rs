@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::ports::ProposalError;
+use warren_membership::catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 use warren_membership::catalog::{Command, ParameterKey, Queue, Refusal, State};
 use warren_policy::Policy;
 
@@ -21,9 +22,9 @@ use super::model::PolicyDiff;
 use super::{Api, ApiError, policy, policy_file};
 
 /// The component of the parameters that hold policies as they were written.
-pub(super) const COMPONENT: &str = "policy";
+pub(super) const COMPONENT: &str = POLICY_COMPONENT;
 /// The same for operators' policies.
-pub(super) const OPERATORS: &str = "operator_policy";
+pub(super) const OPERATORS: &str = OPERATOR_POLICY_COMPONENT;
 
 /// Fields of the body that sets a policy.
 pub(super) const PUT: &[Field] = &[
@@ -271,6 +272,9 @@ pub(super) async fn set(
             return Ok(StatusCode::NO_CONTENT);
         }
     }
+    // The parameter comes first: without it the policy would count as a policy file's, and outlive its vhost.
+    let value = Value::Object(written).to_string();
+    api.cluster.propose(by, Command::SetParameter { key: key(&vhost, &name, operator), value }).await?;
     let was_there = change(api, by, |policies| {
         let before = policies.len();
         policies.retain(|other| !is(other));
@@ -279,8 +283,11 @@ pub(super) async fn set(
         was_there
     });
     let was_there = was_there.await?;
-    let value = Value::Object(written).to_string();
-    api.cluster.propose(by, Command::SetParameter { key: key(&vhost, &name, operator), value }).await?;
+    if api.cluster.catalog().vhost(&vhost).is_err() {
+        // The vhost was deleted between the two commands, so the policy was not deleted with it.
+        change(api, by, |policies| policies.retain(|other| !is(other))).await?;
+        return Err(Refusal::UnknownVhost(vhost).into());
+    }
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
 

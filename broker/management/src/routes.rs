@@ -23,7 +23,7 @@ use super::{
 };
 
 /// The longest accepted body: enough for definitions with some hundred thousand queues.
-const LONGEST_BODY: usize = 64 << 20;
+pub(super) const LONGEST_BODY: usize = 64 << 20;
 
 const FOR_A_VHOST: &[Field] = &[may("vhost", Kind::Text, "only queues of this virtual host")];
 const FOR_A_QUEUE: &[Field] =

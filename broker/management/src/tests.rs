@@ -116,8 +116,8 @@ async fn health_says_whether_the_node_serves_and_why_not() {
     served.cluster.set_health(false);
     let error = served.get("", "/health").await.unwrap_err();
     assert_eq!((error.status(), error.to_string().as_str()), (Some(503), "2 of 3 nodes are down: start b or c"));
-    // Orchestrators start the next node nevertheless, and do not restart this one.
-    served.get("", "/health/ready").await.unwrap();
+    // Orchestrators route no clients to the node, but do not restart it.
+    assert_eq!(status_of(served.get("", "/health/ready").await), 503);
     served.get("", "/health/live").await.unwrap();
 }
 
@@ -219,7 +219,7 @@ async fn changes_and_refusals_are_logged_with_who_it_was() {
     assert!(lines[2].contains("Not administrator user"), "{text}");
     audit(lines[3], r#"DELETE /api/users/boss user="planner" client=127.0.0.1 outcome="refused" status=401"#);
     audit(lines[4], r#"PUT /api/users/bob user="boss" client=127.0.0.1 outcome="done" status=201"#);
-    assert!(lines[5].contains(r#"user="some\nbody""#) && lines[5].contains("another password"), "{text}");
+    assert!(lines[5].contains(r#"user="some\nbody""#) && lines[5].contains("wrong password"), "{text}");
     assert!(!text.contains("hidden"), "{text}");
 }
 
@@ -740,7 +740,7 @@ async fn who_guesses_passwords_has_to_wait() {
     }
     let error = login("one more".to_owned()).await.unwrap().unwrap_err();
     assert_eq!(error.status(), Some(429));
-    assert!(error.to_string().starts_with("too many wrong passwords came from this address"), "{error}");
+    assert!(error.to_string().starts_with("too many failed logins from this address"), "{error}");
     // Others at this address go on.
     served.get("watcher", "/api/whoami").await.unwrap();
 }

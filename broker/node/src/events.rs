@@ -13,6 +13,7 @@ use warren_broker::events::Events;
 use warren_broker::peer::{LinkEvents, LinkHandle};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
+use warren_broker::tally::ExchangeTallies;
 use warren_broker::{sites, standby};
 use warren_membership::catalog::{Change, State};
 use warren_membership::{Membership, Observer};
@@ -31,6 +32,7 @@ pub(super) struct CatalogEvents {
     /// Notified whenever a client may have lost the right to be connected.
     users: watch::Sender<()>,
     heard: Arc<Events>,
+    exchange_tallies: Arc<ExchangeTallies>,
     /// Whether the shards have the rules of a standby site.
     passive: AtomicBool,
     /// The rules of the last queue. Most queues have the same, and share them.
@@ -38,7 +40,13 @@ pub(super) struct CatalogEvents {
 }
 
 impl CatalogEvents {
-    pub(super) fn new(routes: Arc<Routes>, shards: Shards, users: watch::Sender<()>, heard: Arc<Events>) -> Self {
+    pub(super) fn new(
+        routes: Arc<Routes>,
+        shards: Shards,
+        users: watch::Sender<()>,
+        heard: Arc<Events>,
+        exchange_tallies: Arc<ExchangeTallies>,
+    ) -> Self {
         let known = shards.recovered().iter().copied().collect();
         Self {
             routes,
@@ -46,6 +54,7 @@ impl CatalogEvents {
             known: Mutex::new(known),
             users,
             heard,
+            exchange_tallies,
             passive: AtomicBool::new(false),
             rules: Mutex::default(),
         }
@@ -109,6 +118,7 @@ impl Observer for CatalogEvents {
             match change {
                 Change::Queue(queue) => self.queue(state, *queue),
                 Change::QueueDeleted { queue, .. } => self.deleted(*queue),
+                Change::ExchangeDeleted { vhost, name } => self.exchange_tallies.remove(vhost, name),
                 Change::Users | Change::Primaries => {
                     self.users.send_replace(());
                 }

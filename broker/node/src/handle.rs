@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::{ExchangeTallies, Tallies};
 use warren_broker::traces::Noted;
-use warren_config::{Config, Dialect};
+use warren_config::{Config, Dialect, Network};
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_management::model::NodeRow;
 use warren_management::{Answer, Certificate, Client, CloseReason, Cluster, Numbers, Resources};
@@ -76,6 +77,8 @@ pub(super) struct Node {
     pub(super) since: Instant,
     /// Whether the node is starting, serving or stopping.
     pub(super) stage: Mutex<Stage>,
+    /// See [`Cluster::awaits_peers`].
+    pub(super) awaits_peers: AtomicBool,
     /// Why the node's policy file is not in force, if it is not.
     pub(super) policy_file: watch::Receiver<Option<String>>,
     /// The AMQP server, once it exists.
@@ -230,6 +233,10 @@ impl Cluster for Node {
         *self.stage.lock() == Stage::Stopping
     }
 
+    fn awaits_peers(&self) -> bool {
+        self.awaits_peers.load(Relaxed)
+    }
+
     fn certificates(&self) -> Vec<Certificate> {
         let Config { tls, http, .. } = &self.config;
         let presented = [(SECURED, &tls.certificate), (HTTPS, &http.certificate)].into_iter();
@@ -368,6 +375,10 @@ impl Cluster for Node {
 
     fn loopback_users(&self) -> &[String] {
         &self.config.users.loopback_only
+    }
+
+    fn trusted_proxies(&self) -> &[Network] {
+        &self.config.http.trusted_proxies
     }
 
     fn links(&self) -> Vec<(Arc<LinkPlan>, Snapshot)> {

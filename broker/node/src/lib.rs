@@ -10,6 +10,7 @@
 //!   settings; `rules.rs` compiles queues' rules
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `files.rs` the number of
 //!   open files
+//! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` sets up a new cluster; `log.rs` publishes the log to its exchange
 
 mod alarms;
@@ -22,6 +23,7 @@ mod handle;
 mod lag;
 mod log;
 mod opening;
+mod readiness;
 mod rules;
 mod settings;
 
@@ -197,6 +199,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         exchange_tallies: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
+        awaits_peers: false.into(),
         policy_file: policy_file.clone(),
         server: OnceLock::new(),
         config,
@@ -212,10 +215,11 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     if let Some(tokens) = tokens {
         tasks.spawn(async move { tokens.follow().await });
     }
+    tasks.spawn(readiness::watch(Arc::clone(&node)));
     tasks.until_failure(management.clone().serve(http, metrics, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
-    let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events));
+    let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_tallies());
     tokio::select! {
         joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => joined?,
         () = &mut stop => return Ok(()),

@@ -1,6 +1,7 @@
 //! The policies in force, which of them apply to a queue, and what new policies change for existing
 //! queues (§6.6).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use warren_replication::types::{NodeId, Process, QueueId};
 use super::State;
 use super::arguments;
 use super::command::{Change, Outcome};
+use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::queues::Queue;
 use super::refusal::Refusal;
@@ -19,6 +21,12 @@ use super::streams;
 use super::topology::Exchange;
 use super::value::Arguments;
 use crate::placement::{self, Candidate};
+
+/// The component of the parameters that hold individually set policies as they were written. A policy
+/// without such a parameter comes from a policy file.
+pub const POLICY_COMPONENT: &str = "policy";
+/// The same for operator policies.
+pub const OPERATOR_POLICY_COMPONENT: &str = "operator_policy";
 
 /// The set of policies in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,6 +211,44 @@ impl State {
         self.replan_all(changes);
         self.note_rules(&before, changes);
         Ok(Outcome::Done)
+    }
+
+    /// The parameters of all individually set policies.
+    pub fn written_policies(&self) -> impl Iterator<Item = &ParameterKey> {
+        let all = self.parameters.of(POLICY_COMPONENT).chain(self.parameters.of(OPERATOR_POLICY_COMPONENT));
+        // Entries without a vhost are sessions of the management page.
+        all.map(|(key, _)| key).filter(|key| !key.vhost.is_empty())
+    }
+
+    /// Removes the policies that were set in a vhost that is being deleted. Policies from a policy file
+    /// stay: they are the operator's configuration, which may name vhosts that do not exist.
+    pub(super) fn remove_policies_of(&mut self, vhost: &str, changes: &mut Vec<Change>) {
+        let written = self.written_policies().filter(|key| key.vhost == vhost);
+        let written: BTreeSet<_> =
+            written.map(|key| (key.name.as_str(), key.component == OPERATOR_POLICY_COMPONENT)).collect();
+        if !written.is_empty() {
+            let is_set = |policy: &Policy| policy.vhost == vhost && written.contains(&(&*policy.name, policy.operator));
+            let kept = self.policies.iter().filter(|policy| !is_set(policy)).cloned().collect();
+            self.shrink_policies(kept, changes);
+        }
+    }
+
+    /// Removes the policies that earlier versions left behind when they deleted a vhost. These cannot be
+    /// distinguished from a policy file's entries for future vhosts, which the file's node restores.
+    pub(super) fn remove_orphaned_policies(&mut self, changes: &mut Vec<Change>) {
+        let kept = self.policies.iter().filter(|policy| self.vhosts.contains_key(&policy.vhost));
+        let kept: Vec<Policy> = kept.cloned().collect();
+        if kept.len() < self.policies.ranked.len() {
+            self.shrink_policies(kept, changes);
+        }
+    }
+
+    /// Drops policies that apply to no queue. The new revision makes a concurrent
+    /// [`Command::ApplyPolicies`](super::Command::ApplyPolicies) fail, which would bring them back.
+    fn shrink_policies(&mut self, kept: Vec<Policy>, changes: &mut Vec<Change>) {
+        self.policies = Policies::new(self.policies.revision.saturating_add(1), kept);
+        changes.push(Change::Policies);
+        self.regroup(changes);
     }
 
     /// Reports the queues whose rules may have changed although their plan is the same. Maximum

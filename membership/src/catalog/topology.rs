@@ -154,7 +154,13 @@ impl State {
         for exchange in exchanges {
             self.remove_exchange(name, &exchange, changes);
         }
-        self.clear_parameters_of(name, changes);
+        if self.deletes_policies_with_vhost() {
+            self.remove_policies_of(name, changes);
+        }
+        // The empty name also marks the parameters of the whole cluster. Earlier versions deleted them.
+        if !name.is_empty() || self.version < 8 {
+            self.clear_parameters_of(name, changes);
+        }
         self.vhosts.remove(name);
         changes.push(Change::VhostDeleted(name.to_owned()));
         for user in self.users.values_mut() {

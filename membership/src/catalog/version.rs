@@ -17,7 +17,7 @@ use super::unclean::Takeover;
 /// log, and policies that trace messages. Version 4 adds pauses between retries, and publishes that
 /// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
-/// Version 8 adds the owners of shovels and federation upstreams.
+/// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
 pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
@@ -62,6 +62,12 @@ impl State {
         self.version >= 8
     }
 
+    /// Whether deleting a vhost deletes its policies.
+    #[must_use]
+    pub const fn deletes_policies_with_vhost(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether the arguments about retries are checked.
     pub(super) const fn checks_retries(&self) -> bool {
         self.version >= 4
@@ -69,7 +75,12 @@ impl State {
 
     pub(super) fn raise_version(&mut self, to: u32, changes: &mut Vec<Change>) -> Outcome {
         if to > self.version {
+            // Version 0 is a new cluster or release 0.1.0. Both have policies from files only.
+            let may_have_orphans = self.version > 0 && !self.deletes_policies_with_vhost();
             self.version = to;
+            if may_have_orphans && self.deletes_policies_with_vhost() {
+                self.remove_orphaned_policies(changes);
+            }
             self.make_broadcasts(changes);
             if to >= 5 {
                 self.drain_voters();

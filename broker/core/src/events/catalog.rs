@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use warren_amqp::{FieldArray, FieldTable, ShortStr, Value};
+use warren_membership::catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 use warren_membership::catalog::{
     BindingChange, Change, Command, Destination, ParameterKey, State, UserLimits, VhostLimits,
 };
@@ -14,10 +15,6 @@ use warren_policy::{Policy, Setting};
 
 use super::{BROKER, Event, Events, pid, terms};
 use crate::{standby, vhosts};
-
-/// The parameters that store how a policy was written. Their changes are reported as events of the policy.
-const POLICY: &str = "policy";
-const OPERATOR_POLICY: &str = "operator_policy";
 
 /// A command that is being proposed, and its events.
 #[derive(Debug)]
@@ -121,7 +118,8 @@ fn given<const N: usize>(limits: [(&'static str, Option<u64>); N]) -> Vec<(&'sta
 
 fn is_told_otherwise(key: &ParameterKey) -> bool {
     // A site's role holds a password. The audit log tells who changes it.
-    [POLICY, OPERATOR_POLICY, vhosts::COMPONENT, standby::COMPONENT].contains(&key.component.as_str())
+    [POLICY_COMPONENT, OPERATOR_POLICY_COMPONENT, vhosts::COMPONENT, standby::COMPONENT]
+        .contains(&key.component.as_str())
 }
 
 /// The fields that name a parameter. Global parameters have no virtual host.

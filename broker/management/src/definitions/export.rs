@@ -15,7 +15,9 @@ pub(super) fn export(catalog: &State, configured_name: &str, version: &str, only
         "original_cluster_name": configured_name,
         "explanation": "Exported by Warren; compatible with RabbitMQ",
     });
-    let is_meant = |row: &Value| only.is_none_or(|only| row["vhost"] == only);
+    // A policy file may name vhosts that do not exist, but an import would reject such policies.
+    let exists = |row: &Value| row["vhost"].as_str().is_some_and(|vhost| catalog.vhost(vhost).is_ok());
+    let is_meant = |row: &Value| only.is_none_or(|only| row["vhost"] == only) && exists(row);
     let filtered = |rows: Vec<Value>| rows.into_iter().filter(is_meant).collect::<Vec<_>>();
     if let Some(vhost) = only {
         let metadata = Metadata::of(catalog, vhost);

@@ -129,3 +129,20 @@ async fn an_own_policy_survives_its_own_export() {
     assert_eq!(import(&cluster, &exported).await.changes, 0);
     assert_eq!(cluster.catalog().policies().iter().cloned().collect::<Vec<_>>(), policies);
 }
+
+#[tokio::test]
+async fn an_export_is_importable_after_a_vhost_was_deleted() {
+    // Version 7 keeps the policies of the vhost.
+    for (version, policies_left) in [(7, 2), (8, 0)] {
+        let cluster = FakeCluster::new();
+        cluster.agree(&Command::RaiseVersion { to: version });
+        import(&cluster, &broker()).await;
+        cluster.agree(&Command::DeleteVhost { name: "shop".to_owned() });
+        assert_eq!(cluster.catalog().policies().iter().count(), policies_left);
+        let exported = export(&cluster.catalog(), "fake", "3.13.7", None);
+        assert!(!exported.to_string().contains("shop"), "{exported}");
+        let other = FakeCluster::new();
+        other.agree(&Command::RaiseVersion { to: version });
+        assert_eq!(import(&other, &exported).await.mistakes, []);
+    }
+}

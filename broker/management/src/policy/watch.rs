@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use warren_broker::events;
 use warren_broker::ports::ProposalError;
 use warren_config::{SourceError, read_text};
-use warren_membership::catalog::{Command, Refusal};
+use warren_membership::catalog::{Command, Refusal, State};
 use warren_policy::Policy;
 
 use super::{PolicyFile, PolicyFileError, advice, file};
@@ -43,11 +43,24 @@ const ALARM: &str = "policy-file";
 /// How often policies are proposed if other changes of them come first.
 const ATTEMPTS: usize = 5;
 
-/// Replaces the cluster's policies with these.
+/// Replaces the cluster's policies with those of a policy file.
 ///
 /// # Errors
 /// If the catalog refuses them or is unavailable.
 pub async fn apply(cluster: &dyn Cluster, by: &str, policies: &[Policy]) -> Result<PoliciesApplied, ProposalError> {
+    let superseded: Vec<_> = cluster.catalog().written_policies().cloned().collect();
+    let applied = replace(cluster, by, policies).await?;
+    // These parameters would mark the file's policies as set in their vhost, to be deleted with it.
+    for key in superseded {
+        match cluster.propose(by, Command::ClearParameter { key }).await {
+            Ok(_) | Err(ProposalError::Refused(Refusal::UnknownParameter(_))) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(applied)
+}
+
+async fn replace(cluster: &dyn Cluster, by: &str, policies: &[Policy]) -> Result<PoliciesApplied, ProposalError> {
     let mut attempt = 1;
     let applied = |revision, changed| PoliciesApplied {
         revision,
@@ -81,6 +94,12 @@ pub async fn apply(cluster: &dyn Cluster, by: &str, policies: &[Policy]) -> Resu
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Whether the catalog has the file's policies, except for all those of vhosts that do not exist.
+fn lacks_only_future_vhosts(catalog: &State, file: &[Policy]) -> bool {
+    let present: Vec<Policy> = file.iter().filter(|policy| catalog.vhost(&policy.vhost).is_ok()).cloned().collect();
+    present.len() < file.len() && same_policies(catalog.policies().iter(), &present)
 }
 
 fn same_policies<'a>(now: impl Iterator<Item = &'a Policy>, wanted: &[Policy]) -> bool {
@@ -143,12 +162,14 @@ struct Follower {
     told: bool,
     /// Why the file is not in force, in one line.
     why_not: Option<String>,
+    /// Whether the file was checked since the catalog removed orphaned policies.
+    checked_after_upgrade: bool,
 }
 
 impl Follower {
     fn new(path: PathBuf, memory: PathBuf) -> Self {
         let handled = std::fs::read_to_string(&memory).ok().and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        Self { path, memory, text: None, handled, told: false, why_not: None }
+        Self { path, memory, text: None, handled, told: false, why_not: None, checked_after_upgrade: false }
     }
 
     /// Reads the file; `None` while it is being written.
@@ -196,7 +217,13 @@ impl Follower {
     async fn follow(&mut self, cluster: &dyn Cluster, file: &PolicyFile, hash: u64) {
         let path = self.path.display().to_string();
         let never_any = cluster.catalog().policies().revision() == 0;
-        if self.told || self.handled.map_or(never_any, |handled| handled != hash) {
+        let is_upgraded = cluster.catalog().deletes_policies_with_vhost();
+        // The upgrade removes the file's policies for future vhosts along with those of deleted vhosts.
+        let must_restore = is_upgraded
+            && !self.checked_after_upgrade
+            && self.handled == Some(hash)
+            && lacks_only_future_vhosts(&cluster.catalog(), &file.policies);
+        if must_restore || self.told || self.handled.map_or(never_any, |handled| handled != hash) {
             match apply(cluster, events::BROKER, &file.policies).await {
                 Ok(applied) => {
                     let notes = advice::warnings(&file.policies).into_iter().chain(applied.warnings);
@@ -214,6 +241,7 @@ impl Follower {
             }
         }
         self.told = false;
+        self.checked_after_upgrade = is_upgraded;
         if self.handled != Some(hash) {
             self.remember(hash);
         }
@@ -304,6 +332,26 @@ mod tests {
         place.write(&text("b"));
         follower.look(&cluster).await;
         assert_eq!(in_force(&cluster), (2, vec!["b".to_owned()]));
+        assert_eq!(follower.why_not, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn policies_of_the_file_outlive_their_vhost_and_the_upgrade() {
+        let cluster = FakeCluster::new();
+        cluster.agree(&Command::RaiseVersion { to: 7 });
+        // A policy with the same name was set over HTTP before.
+        let key = crate::policies::key("/", "a", false);
+        cluster.agree(&Command::SetParameter { key, value: "{}".to_owned() });
+        let place = Place::new();
+        place.write(&[text("a"), text("b"), "vhost = \"future\"\n".to_owned()].concat());
+        let mut follower = place.follower();
+        follower.look(&cluster).await;
+        cluster.agree(&Command::RaiseVersion { to: 8 });
+        assert_eq!(in_force(&cluster).1, ["a"]);
+        follower.look(&cluster).await;
+        cluster.agree(&Command::DeleteVhost { name: "/".to_owned() });
+        follower.look(&cluster).await;
+        assert_eq!(in_force(&cluster).1, ["a", "b"]);
         assert_eq!(follower.why_not, None);
     }
 

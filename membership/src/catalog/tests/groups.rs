@@ -6,7 +6,7 @@ use warren_replication::types::Durability;
 use super::*;
 use crate::catalog::next_reconfiguration;
 
-fn pair(fail_back: FailBack) -> Policy {
+pub(super) fn pair(fail_back: FailBack) -> Policy {
     let nodes = ["b", "c"].map(str::to_owned).to_vec();
     let settings = PrimaryBackup {
         nodes,

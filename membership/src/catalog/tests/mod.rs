@@ -2,6 +2,7 @@
 
 mod damage;
 mod deduplication;
+mod deletion;
 mod groups;
 mod handover;
 mod nodes;

@@ -1,0 +1,58 @@
+//! Finds other nodes without the help of gossip. A node without a majority uses this to distinguish
+//! peers that have not been started from peers that run but do not communicate with it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::core::Core;
+
+/// The timeout for one DNS lookup or connection attempt.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of addresses to probe.
+const MAX_PROBES: usize = 32;
+
+/// The nodes that DNS and the network show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Discovery {
+    /// Other nodes whose membership port accepts connections, but which are missing from gossip. They
+    /// have another secret or cluster name, are frozen, or do not receive this node's datagrams.
+    pub silent: usize,
+    /// The number of addresses of the seed, if there is a single seed and it includes this node.
+    pub listed: Option<usize>,
+}
+
+/// Resolves the seeds, and probes them and the registered nodes that gossip does not show.
+pub(crate) async fn discover(core: &Core) -> Discovery {
+    let mut addresses = BTreeSet::new();
+    for seed in &core.config.seeds {
+        if let Ok(Ok(found)) = timeout(TIMEOUT, lookup_host(seed)).await {
+            // A dual-stack node must count once.
+            addresses.extend(found.filter(|address| address.is_ipv4() == core.address.is_ipv4()));
+        }
+    }
+    let listed = (core.config.seeds.len() == 1 && addresses.contains(&core.address)).then_some(addresses.len());
+    addresses.extend(core.catalog.state().nodes().filter_map(|node| node.addresses.gossip.parse::<SocketAddr>().ok()));
+    addresses.remove(&core.address);
+    if let Some(roster) = core.roster.get() {
+        for seen in roster.borrow().values() {
+            addresses.remove(&seen.record.catalog);
+        }
+    }
+    let own = core.config.listen;
+    let probes: JoinSet<bool> = addresses.into_iter().take(MAX_PROBES).map(|peer| is_listening(peer, own)).collect();
+    Discovery { silent: probes.join_all().await.into_iter().filter(|is_listening| *is_listening).count(), listed }
+}
+
+/// Whether a process other than this one, which listens on `own`, accepts connections at `peer`.
+async fn is_listening(peer: SocketAddr, own: SocketAddr) -> bool {
+    let Ok(Ok(stream)) = timeout(TIMEOUT, TcpStream::connect(peer)).await else { return false };
+    // A seed may name this node by an address that it does not advertise.
+    let is_local = peer.ip().is_loopback() || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip());
+    let is_own = peer == own || is_local && own.ip().is_unspecified() && peer.port() == own.port();
+    !is_own
+}
