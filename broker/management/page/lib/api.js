@@ -71,7 +71,7 @@ export async function ask(method, where, { query = {}, body, headers = {}, signa
   const away =
     answer.status === 502 ||
     answer.status === 504 ||
-    (answer.status === 503 && / is starting| until it can read|^no user is known here yet/.test(result?.reason));
+    (answer.status === 503 && / is starting| read its data |^no user is known here yet/.test(result?.reason));
   setAway(away, result?.reason);
   if (answer.ok) return result;
   if (answer.status === 401 && answer.headers.has('www-authenticate') && where !== 'login') {

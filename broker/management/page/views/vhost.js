@@ -1,6 +1,6 @@
 // One virtual host: settings, limits and permissions.
 
-import { ask, get, or, path } from '../lib/api.js';
+import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { count, number } from '../lib/format.js';
@@ -25,8 +25,8 @@ export default function vhost(name) {
     load: async () => {
       const [one, allowed, users, queues] = await Promise.all([
         get(where),
-        or(get(`${where}/permissions`), []),
-        or(get('users', { columns: 'name' }), []),
+        may.administrate() ? get(`${where}/permissions`) : [],
+        may.administrate() ? get('users', { columns: 'name' }) : [],
         get(path`queues/${name}`, { page: 1, page_size: 1, columns: 'name' }),
       ]);
       return { one, allowed, users: users.map((/** @type {any} */ user) => user.name), queues: queues.total_count };
