@@ -136,8 +136,14 @@ test('a killed node and its recovery are reported', async () => {
   await page.getByRole('link', { name: 'Timeline' }).click();
   // The server words the events. The page must show the failure as a problem, and the recovery as none.
   const events = page.getByRole('row').filter({ hasText: /node-3 is/ });
-  await events.filter({ hasText: 'down', has: page.locator('.tag.bad') }).first().waitFor();
-  await events.filter({ hasText: /up|running/, hasNot: page.locator('.tag.bad') }).first().waitFor();
+  await events
+    .filter({ hasText: 'down', has: page.locator('.tag.bad') })
+    .first()
+    .waitFor();
+  await events
+    .filter({ hasText: /up|running/, hasNot: page.locator('.tag.bad') })
+    .first()
+    .waitFor();
   await page.getByText('policies › / › two replicas').waitFor();
 });
 
@@ -167,8 +173,8 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await dialog().getByLabel('Destination queue').fill('two');
   await dialog().getByRole('button', { name: 'Move messages' }).click();
   await until('both are in one queue', async () => (await cluster.api('GET', 'queues/%2F/two')).messages_ready === 2);
-// The shovel acknowledges at the source only after the destination has confirmed.
-await until('the source is empty', async () => (await cluster.api('GET', 'queues/%2F/one')).messages === 0);
+  // The shovel acknowledges at the source only after the destination has confirmed.
+  await until('the source is empty', async () => (await cluster.api('GET', 'queues/%2F/one')).messages === 0);
   await view(page, base(), 'queues?name=o');
   await page.getByLabel('Select //one').check();
   await page.getByLabel('Select //two').check();
