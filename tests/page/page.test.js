@@ -173,11 +173,13 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await dialog().getByLabel('Destination queue').fill('two');
   await dialog().getByRole('button', { name: 'Move messages' }).click();
   await until('both are in one queue', async () => (await cluster.api('GET', 'queues/%2F/two')).messages_ready === 2);
-  // The shovel acknowledges at the source only after the destination has confirmed.
-  await until('the source is empty', async () => (await cluster.api('GET', 'queues/%2F/one')).messages === 0);
+
   await view(page, base(), 'queues?name=o');
   await page.getByLabel('Select //one').check();
   await page.getByLabel('Select //two').check();
+  // The list can lag behind the queues. The dialog must use the latest counts, not those at selection time.
+  const total = (name) => page.locator(`tr[data-key="//${name}"] td.number`).nth(2).innerText();
+  await until('the list shows the move', async () => (await total('one')) === '0' && (await total('two')) === '2');
   await button('Delete…').click();
   await dialog().getByText('2 messages').waitFor();
   await dialog().getByRole('textbox').fill('2');

@@ -291,6 +291,8 @@ export class Selection {
   /** @param {string} key @param {any} row */
   box(key, row) {
     if (!this.isSelectable(row)) return null;
+    // Confirmation dialogs report message counts from these rows, so keep them current.
+    if (this.has(key)) this.#chosen.set(key, row);
     return h('input', {
       type: 'checkbox',
       'aria-label': `Select ${key}`,
