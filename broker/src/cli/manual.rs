@@ -4,10 +4,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
-use super::{Cli, CliError, output};
+use super::{CliError, command, output};
 
 /// For which shell.
 #[derive(Debug, clap::Args)]
@@ -26,15 +25,14 @@ pub(super) struct Manual {
 
 pub(super) fn complete(args: &Completion) -> Result<ExitCode, CliError> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "warren", &mut script);
+    clap_complete::generate(args.shell, &mut command(), "warren", &mut script);
     output::write(String::from_utf8_lossy(&script).trim_end())?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn write(args: &Manual) -> Result<ExitCode, CliError> {
     std::fs::create_dir_all(&args.folder).map_err(CliError::file("create the directory", &args.folder))?;
-    clap_mangen::generate_to(Cli::command(), &args.folder)
-        .map_err(CliError::file("write man pages to", &args.folder))?;
+    clap_mangen::generate_to(command(), &args.folder).map_err(CliError::file("write man pages to", &args.folder))?;
     output::say(&format!(
         "wrote man pages to {}; `man warren` finds them if its parent directory is in MANPATH",
         args.folder.display()

@@ -133,6 +133,12 @@ enum Command {
     Manual(manual::Manual),
 }
 
+/// The definition of the command line, from which help, completions and the reference are generated.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Cli as clap::CommandFactory>::command()
+}
+
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn main() -> ExitCode {
