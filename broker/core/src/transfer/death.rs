@@ -1,4 +1,4 @@
-//! Writes the headers of a dead message exactly as RabbitMQ does (`rabbit_dead_letter`). `x-death`
+//! Writes the headers of a dead message as RabbitMQ does (`rabbit_dead_letter`). `x-death`
 //! has one table for each queue and reason by which the message died, the latest first. The headers
 //! `x-first-death-…` never change.
 
@@ -128,7 +128,8 @@ fn forget_oldest(headers: &mut Fields) -> bool {
 }
 
 /// Merges tables of the same queue and reason, as RabbitMQ does for messages from older releases.
-/// Like RabbitMQ, it reverses the order if there are two tables or more.
+/// The order is kept because [`is_cycle`] depends on it. RabbitMQ 3.10 reverses it, and so drops
+/// messages from retry loops of three or more queues.
 fn grouped(before: &FieldArray) -> Vec<Fields> {
     let tables = before.iter().filter_map(|value| match value {
         Value::Table(table) => Some(table.iter().collect::<Fields>()),
@@ -149,7 +150,6 @@ fn grouped(before: &FieldArray) -> Vec<Fields> {
             grouped.push(table);
         }
     }
-    grouped.reverse();
     grouped
 }
 
@@ -235,7 +235,8 @@ mod tests {
 
     /// What RabbitMQ 3.10.8 wrote when a message was rejected from `dq1` to
     /// exchange `dlx`, from there to `dq2`, on to `dq3`, to `dq2` again and to
-    /// `dq3` again: every field with its type, in its order.
+    /// `dq3` again: every field with its type, in its order. The order of the
+    /// tables is that of RabbitMQ 4, the latest death first.
     #[test]
     fn headers_are_those_that_rabbitmq_writes() {
         let published = PropertiesBuilder {
@@ -291,10 +292,10 @@ mod tests {
         assert_eq!(headers(&two), written(false, &[&in_dq2(1), &in_dq1]));
         assert_eq!((&two.exchange[..], &two.routing_key[..]), (&b""[..], &b"dq3"[..]));
         let three = die(&two, "dq3", to("", Some("dq2")));
-        assert_eq!(headers(&three), written(false, &[&in_dq3, &in_dq1, &in_dq2(1)]));
+        assert_eq!(headers(&three), written(false, &[&in_dq3, &in_dq2(1), &in_dq1]));
         // A repeated death keeps its fields, and its count grows.
         let four = die(&three, "dq2", to("", Some("dq3")));
-        assert_eq!(headers(&four), written(false, &[&in_dq2(2), &in_dq1, &in_dq3]));
+        assert_eq!(headers(&four), written(false, &[&in_dq2(2), &in_dq3, &in_dq1]));
     }
 
     /// `BCC` stays hidden from clients. The message is routed by it again, unless the queue sets a
@@ -367,6 +368,24 @@ mod tests {
         assert_eq!(headers(&dead).get("x-first-death-queue"), Some(text("queue-0")));
         let none = super::of(&dead, "q", Reason::Expired, &to("", None), TIME, 100);
         assert_eq!(headers(&none).get("x-death"), None);
+    }
+
+    #[test]
+    fn a_retry_loop_of_any_length_is_a_cycle_only_without_a_rejection() {
+        for (length, first) in (2..6).flat_map(|length| [(length, Reason::Rejected), (length, Reason::Expired)]) {
+            let queue = |hop: usize| format!("q{}", hop % length);
+            let mut dead = message("k", PropertiesBuilder::default());
+            for hop in 0..4 * length {
+                let reason = if hop % length == 0 { first } else { Reason::Expired };
+                dead = of(&dead, &queue(hop), reason, &to("", None), TIME);
+                let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
+                let order: Vec<_> = deaths.iter().map(|death| death.get("queue").unwrap()).collect();
+                let latest_first: Vec<_> = (0..=hop).rev().take(length).map(|hop| Value::text(&queue(hop))).collect();
+                assert_eq!(order, latest_first);
+                let expected = first == Reason::Expired && hop + 1 >= length;
+                assert_eq!(is_cycle(&queue(hop + 1), &deaths), expected, "hop {hop} of {length}, {first:?}");
+            }
+        }
     }
 
     #[test]
