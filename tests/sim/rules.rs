@@ -34,7 +34,8 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
     rules.overflow =
         rng.pick(&[Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDeadLetter]).unwrap_or_default();
     if rng.percent(50) {
-        rules.dead_letter = Some(DeadLetter { exchange: Bytes::from_static(b"dlx"), routing_key: None });
+        rules.dead_letter =
+            Some(DeadLetter { exchange: Bytes::from_static(b"dlx"), routing_key: None, at_least_once: false });
     }
     if rng.percent(30) {
         rules.delivery_limit = Some(rng.between(0, 3) as u32);

@@ -94,6 +94,12 @@ enum Event {
         epoch: Epoch,
         offsets: Vec<Offset>,
     },
+    /// Messages that were moved on have met an obstacle.
+    Deferred {
+        queue: QueueId,
+        epoch: Epoch,
+        offsets: Vec<Offset>,
+    },
     Boot,
     Controller,
     Fault,
@@ -478,6 +484,10 @@ impl World {
             }
             Event::Client(client) => self.client(client),
             Event::Moved { queue, epoch, offsets } => self.mail(node, Input::Transferred(queue, epoch, offsets)),
+            Event::Deferred { queue, epoch, offsets } => {
+                let deferrals = offsets.into_iter().map(turns::deferral).collect();
+                self.mail(node, Input::Deferred(queue, epoch, deferrals));
+            }
             _ => {}
         }
     }

@@ -69,6 +69,7 @@ pub(crate) fn status(queue: QueueId) -> QueueStatus {
         damage: None,
         lagging: Vec::new(),
         lags: Vec::new(),
+        deferred: 0,
         totals: Totals::default(),
     }
 }

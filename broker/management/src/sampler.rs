@@ -43,7 +43,7 @@ fn type_of(cluster: &dyn Cluster, queue: QueueId) -> QueueType {
 }
 
 fn counters(totals: &Totals) -> [u64; COUNTERS] {
-    let Totals { published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked } = *totals;
+    let Totals { published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked, .. } = *totals;
     [published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked]
 }
 

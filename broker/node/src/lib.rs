@@ -241,8 +241,8 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let queues = Arc::clone(&node) as Arc<dyn QueueAccess>;
     let longest_properties = settings::message_limits(&config).properties;
     let leaders = shards.clone();
-    let tell_arrived = move |arrived| leaders.transferred(arrived);
-    tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, tell_arrived));
+    let report = move |reports| leaders.transferred(reports);
+    tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
     tasks.spawn(warren_broker::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
     tasks.spawn(log::tell(log, events, config.node.name.clone()));
     first_start::ensure(&node).await?;

@@ -61,6 +61,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
     let delivery_limit = delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
     let routing_key = text("x-dead-letter-routing-key").or_else(|| policy_text(&policy.dead_letter_routing_key));
     let exchange = text("x-dead-letter-exchange").or_else(|| policy_text(&policy.dead_letter_exchange));
+    let at_least_once = word("x-dead-letter-strategy") == Some("at-least-once");
     Rules {
         kind,
         message_ttl: lower("x-message-ttl", policy.message_ttl),
@@ -72,7 +73,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
             Some("reject-publish-dlx") => Overflow::RejectPublishDeadLetter,
             _ => Overflow::DropHead,
         },
-        dead_letter: exchange.map(|exchange| DeadLetter { exchange, routing_key }),
+        dead_letter: exchange.map(|exchange| DeadLetter { exchange, routing_key, at_least_once }),
         max_priority: number("x-max-priority").map_or(0, |priority| u8::try_from(priority).unwrap_or(u8::MAX)),
         single_active: flag("x-single-active-consumer"),
         shared: quorum,
@@ -110,7 +111,7 @@ mod tests {
             message_ttl: Some(5),
             max_priority: 9,
             overflow: Overflow::RejectPublish,
-            dead_letter: Some(DeadLetter { exchange: Bytes::new(), routing_key: None }),
+            dead_letter: Some(DeadLetter { exchange: Bytes::new(), routing_key: None, at_least_once: false }),
             single_active: true,
             ..Rules::default()
         };
@@ -150,6 +151,6 @@ mod tests {
         let rules = compile(&arguments, &policy, None);
         assert_eq!((rules.message_ttl, rules.max_length, rules.overflow), (Some(5), Some(3), Overflow::RejectPublish));
         let (exchange, routing_key) = (Bytes::from_static(b"own"), Some(Bytes::from_static(b"key")));
-        assert_eq!(rules.dead_letter, Some(DeadLetter { exchange, routing_key }));
+        assert_eq!(rules.dead_letter, Some(DeadLetter { exchange, routing_key, at_least_once: false }));
     }
 }

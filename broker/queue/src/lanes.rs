@@ -23,6 +23,8 @@ struct Bodies {
     sizes: FxHashMap<u64, u32>,
     /// The total for ready messages.
     ready: u64,
+    /// The total of `sizes`.
+    all: u64,
 }
 
 impl Bodies {
@@ -58,22 +60,27 @@ impl Lanes {
         let ready = self.contains(offset);
         if let Some(bodies) = &mut self.bodies
             && bodies.sizes.insert(offset, body).is_none()
-            && ready
         {
-            bodies.ready += u64::from(body);
+            bodies.all += u64::from(body);
+            bodies.ready += if ready { u64::from(body) } else { 0 };
         }
     }
 
     /// The message has left the queue.
     pub(crate) fn forget(&mut self, offset: u64) {
         if let Some(bodies) = &mut self.bodies {
-            bodies.sizes.remove(&offset);
+            bodies.all -= bodies.sizes.remove(&offset).map_or(0, u64::from);
         }
     }
 
     /// Bytes of the bodies of ready messages, if they are counted.
     pub(crate) fn body_bytes(&self) -> u64 {
         self.bodies.as_ref().map_or(0, |bodies| bodies.ready)
+    }
+
+    /// The mean body size of all messages in the queue, ready or not, if sizes are counted.
+    pub(crate) fn mean_body_size(&self) -> u64 {
+        self.bodies.as_ref().and_then(|bodies| bodies.all.checked_div(bodies.sizes.len() as u64)).unwrap_or(0)
     }
 
     pub(crate) fn len(&self) -> u64 {

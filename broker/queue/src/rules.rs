@@ -112,6 +112,8 @@ pub struct DeadLetter {
     pub exchange: Bytes,
     /// The routing key; `None` keeps each message's own.
     pub routing_key: Option<Bytes>,
+    /// `x-dead-letter-strategy: at-least-once`: a dead letter without a route is kept until it has one.
+    pub at_least_once: bool,
 }
 
 /// Why a message moves on from its queue to an exchange, or why its publisher hears of it.

@@ -338,6 +338,16 @@ impl Shard {
                     self.with(now, queue, effects, |local, turn| local.transferred(epoch, offsets, turn));
                 }
             }
+            Input::Deferred(queue, epoch, deferrals) => {
+                if self.queues.contains_key(&queue) {
+                    self.with(now, queue, effects, |local, _| local.deferred(epoch, deferrals));
+                }
+            }
+            Input::Discarded(queue, why, messages) => {
+                if self.queues.contains_key(&queue) {
+                    self.with(now, queue, effects, |local, _| local.discarded(why, messages));
+                }
+            }
             Input::Follow(queue, update) => {
                 if self.queues.contains_key(&queue) {
                     self.with(now, queue, effects, |local, turn| local.follow(*update, turn));

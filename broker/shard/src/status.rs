@@ -17,6 +17,7 @@ use crate::takeover::Waits;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
     counts: Counts,
+    deferred: u64,
     totals: Totals,
     sole_consumer: Option<Box<SoleConsumer>>,
     head_timestamp: Option<u64>,
@@ -38,6 +39,7 @@ impl Figures {
         let sites = leader.zip(replica).map(|(leader, replica)| leader.site_statuses(replica.queue_state()));
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
+            deferred: leader.map_or(0, |leader| leader.moves.deferred()),
             totals,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
             head_timestamp: leader.and_then(|leader| leader.supply.head_timestamp(leader.queue()?)),
@@ -73,7 +75,7 @@ fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<W
 pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
     let (figures, waits, mirrors) = look(local, cluster);
     local.sleep_on();
-    let Figures { counts, totals, sole_consumer, head_timestamp, sites, log, checkpoint, damage } = figures;
+    let Figures { counts, deferred, totals, sole_consumer, head_timestamp, sites, log, checkpoint, damage } = figures;
     let Counts { ready, unacked, bytes, consumers, wanting } = counts;
     let assignment = local.assignment()?;
     let leading = local.is_leading();
@@ -141,6 +143,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         ready,
         unacked,
         bytes,
+        deferred,
         consumers,
         wanting,
         sole_consumer,

@@ -62,6 +62,11 @@ pub enum Input {
     /// These [`Transfer`]s are done: all target queues have confirmed the messages, or there were
     /// no targets. Meant for the leader of this epoch.
     Transferred(QueueId, Epoch, Vec<Offset>),
+    /// These [`Transfer`]s cannot be completed now. The leader of this epoch retries them later.
+    Deferred(QueueId, Epoch, Vec<Deferral>),
+    /// The mover has dropped this many of the queue's messages. They are also reported as
+    /// [`Input::Transferred`].
+    Discarded(QueueId, Discard, u64),
     /// Answer to a [`ReadRequest`].
     Read {
         /// [`ReadRequest::request`].
@@ -339,6 +344,48 @@ pub struct Transfer {
     pub count: u32,
     /// The message.
     pub message: Message,
+    /// Set if the transfer was deferred before.
+    pub resumption: Option<Box<Resumption>>,
+}
+
+/// Why a transfer cannot be completed now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// This target queue is full or unavailable.
+    Queue(QueueId),
+    /// The message has no route, or is too large for a target queue even when that is empty.
+    NoRoute,
+}
+
+/// How far a deferred transfer has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The message itself has arrived, and only the notice for its publisher is left.
+    pub is_notice: bool,
+    /// The queues that have confirmed the message or have it in their backlog.
+    pub routed: Arc<[QueueId]>,
+}
+
+/// A transfer that the mover hands back to its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deferral {
+    /// The message.
+    pub offset: Offset,
+    /// At least one. The transfer is retried separately for each.
+    pub obstacles: Vec<Obstacle>,
+    /// Returned in the [`Resumption`].
+    pub progress: Progress,
+}
+
+/// Where the mover resumes a deferred transfer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// The obstacle that this attempt is for.
+    pub obstacle: Obstacle,
+    /// As in the [`Deferral`].
+    pub progress: Progress,
+    /// Whether the transfer has no other obstacle left.
+    pub is_last: bool,
 }
 
 /// What a leader tells the node's mover, which publishes such messages to their exchange.
@@ -347,6 +394,8 @@ pub enum Transfers {
     /// Move these messages. Their number and size are bounded by `Settings`; they are in queue
     /// order for each reason.
     Move(Epoch, Vec<Transfer>),
+    /// The backlog for this target queue is cleared, so new messages may be published to it again.
+    Unblocked(QueueId),
     /// This process no longer leads the queue, so forget its transfers.
     Over,
 }
@@ -391,6 +440,8 @@ pub struct QueueStatus {
     /// Approximate bytes of ready and unacknowledged messages. The size of messages from before
     /// this process led is estimated from a sample.
     pub bytes: u64,
+    /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
+    pub deferred: u64,
     /// Consumers on all nodes.
     pub consumers: u32,
     /// Consumers are waiting and no message is ready (leader only).
@@ -445,6 +496,73 @@ pub struct Totals {
     pub redelivered: u64,
     /// Acknowledged by clients.
     pub acked: u64,
+    /// Dropped without reaching another queue, in the order of [`Discard::ALL`].
+    pub discarded: [u64; Discard::ALL.len()],
+}
+
+impl Totals {
+    pub(crate) fn discard(&mut self, why: Discard, messages: u64) {
+        self.discarded[why as usize] += messages;
+    }
+}
+
+/// Why the broker dropped a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Discard {
+    /// Its time to live, or a stream's maximum age, was over.
+    Expired,
+    /// The queue or stream exceeded a length limit.
+    MaxLength,
+    /// It was returned more often than the delivery limit allows.
+    DeliveryLimit,
+    /// A client rejected it without requeue.
+    Rejected,
+    /// It was a dead letter or a delayed message, and had no route.
+    Unroutable,
+    /// It was a dead letter whose only routes formed a cycle without a rejection.
+    Cycle,
+    /// Its deduplication key was known.
+    Duplicate,
+}
+
+impl Discard {
+    /// All reasons, in the order of declaration.
+    pub const ALL: [Self; 7] = [
+        Self::Expired,
+        Self::MaxLength,
+        Self::DeliveryLimit,
+        Self::Rejected,
+        Self::Unroutable,
+        Self::Cycle,
+        Self::Duplicate,
+    ];
+
+    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is
+    /// not dead.
+    #[must_use]
+    pub fn of(reason: Reason) -> Option<Self> {
+        match reason {
+            Reason::Expired => Some(Self::Expired),
+            Reason::MaxLength => Some(Self::MaxLength),
+            Reason::DeliveryLimit => Some(Self::DeliveryLimit),
+            Reason::Rejected => Some(Self::Rejected),
+            Reason::Due | Reason::Acknowledged | Reason::Purged | Reason::Waiting => None,
+        }
+    }
+
+    /// The name in metrics and in the HTTP API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Rejected => "rejected",
+            Self::Unroutable => "unroutable",
+            Self::Cycle => "cycle",
+            Self::Duplicate => "duplicate",
+        }
+    }
 }
 
 /// A mirror that is not in sync.

@@ -16,7 +16,10 @@ use warren_replication::step::Write;
 use warren_replication::types::{
     Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
 };
-use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, ReadRequest, ToChannel, Transfers};
+use warren_shard::step::{
+    CatalogRequest, Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueInfo, QueueStatus, ReadRequest,
+    ToChannel, Transfers,
+};
 use warren_shard::{Settings, Shard};
 
 const QUEUE: QueueId = QueueId(1);
@@ -40,6 +43,9 @@ struct Node {
     moved: Vec<(Reason, Offset, Bytes)>,
     /// Whether the mover answers at once.
     mover: bool,
+    /// The mover defers messages with this body.
+    obstacle: Option<(&'static str, Obstacle)>,
+    status: Option<QueueStatus>,
     requests: Vec<CatalogRequest>,
 }
 
@@ -63,6 +69,8 @@ impl Node {
             heard: Vec::new(),
             moved: Vec::new(),
             mover: true,
+            obstacle: None,
+            status: None,
             requests: Vec::new(),
         };
         let lease = Input::Lease(node.now.plus_micros(3_600_000_000));
@@ -72,7 +80,8 @@ impl Node {
     }
 
     fn dead_lettering(rules: Rules) -> Self {
-        let dead_letter = Some(DeadLetter { exchange: Bytes::from_static(b"dlx"), routing_key: None });
+        let dead_letter =
+            Some(DeadLetter { exchange: Bytes::from_static(b"dlx"), routing_key: None, at_least_once: false });
         Self::new(Rules { dead_letter, ..rules })
     }
 
@@ -118,13 +127,19 @@ impl Node {
         self.reads.append(&mut effects.reads);
         self.requests.extend(effects.requests.drain(..).map(|(_, request)| request));
         self.heard.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
+        self.status = effects.statuses.pop().and_then(|(_, mut statuses)| statuses.pop());
         for (_, transfers) in effects.transfers {
-            let Transfers::Move(epoch, transfers) = transfers else { continue };
+            let Transfers::Move(epoch, mut transfers) = transfers else { continue };
             assert_eq!(epoch, Epoch(self.epoch));
+            let mut deferrals = Vec::new();
+            if let Some((body, obstacle)) = self.obstacle {
+                let deferral = |offset| Deferral { offset, obstacles: vec![obstacle], progress: Progress::default() };
+                deferrals.extend(transfers.extract_if(.., |t| t.message.body == body).map(|t| deferral(t.offset)));
+            }
             let offsets = transfers.iter().map(|transfer| transfer.offset).collect();
             self.moved.extend(transfers.into_iter().map(|t| (t.reason, t.offset, t.message.body)));
             if self.mover {
-                self.turn([Input::Transferred(QUEUE, epoch, offsets)]);
+                self.turn([Input::Transferred(QUEUE, epoch, offsets), Input::Deferred(QUEUE, epoch, deferrals)]);
             }
         }
     }
@@ -229,6 +244,16 @@ impl Node {
         std::mem::take(&mut self.moved).into_iter().map(|(reason, _, body)| (reason, text(body))).collect()
     }
 
+    fn status(&mut self) -> QueueStatus {
+        self.turn([Input::Status { request: 1, queues: vec![QUEUE] }]);
+        self.status.take().unwrap()
+    }
+
+    /// The counters of discarded messages that are not 0.
+    fn discarded(&mut self) -> Vec<(Discard, u64)> {
+        Discard::ALL.into_iter().zip(self.status().totals.discarded).filter(|(_, count)| *count > 0).collect()
+    }
+
     fn live(&self) -> u64 {
         self.shard.replica(QUEUE).unwrap().queue_state().live().len()
     }
@@ -240,6 +265,11 @@ fn plain() -> Bytes {
 
 fn expiring(millis: &'static str) -> Bytes {
     PropertiesBuilder { expiration: Some(Bytes::from_static(millis.as_bytes())), ..Default::default() }.encode()
+}
+
+fn keyed(value: &'static str) -> Bytes {
+    let headers = FieldTable::from([("x-deduplication-header", Value::from(value))]);
+    PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
 }
 
 fn priority(priority: u8) -> Bytes {
@@ -414,6 +444,65 @@ fn the_moving_are_bounded_and_all_arrive_in_order() {
 }
 
 #[test]
+fn a_full_target_delays_only_its_own_messages_also_after_a_failover() {
+    let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
+    node.obstacle = Some(("blocked", Obstacle::Queue(QueueId(2))));
+    node.publish_all(&["blocked"; 20]);
+    node.publish_all(&["free"]);
+    node.pass(200);
+    assert_eq!((node.moved(), node.status().deferred), (moves(Reason::Expired, &["free"]), 20));
+    node.elect();
+    node.publish_all(&["later"]);
+    node.pass(20_000);
+    assert_eq!((node.moved(), node.status().deferred), (moves(Reason::Expired, &["later"]), 20));
+    node.obstacle = None;
+    node.pass(8_100);
+    assert!(node.moved.is_sorted_by_key(|(_, offset, _)| *offset));
+    assert_eq!((node.moved().len(), node.status().deferred, node.live()), (20, 0, 0));
+}
+
+#[test]
+fn kept_dead_letters_count_against_the_length_limits() {
+    let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None, at_least_once: true });
+    let rules = Rules { dead_letter, message_ttl: Some(10), overflow: Overflow::RejectPublish, ..Rules::default() };
+    for rules in [Rules { max_length: Some(2), ..rules.clone() }, Rules { max_bytes: Some(8), ..rules }] {
+        let mut node = Node::new(rules);
+        node.obstacle = Some(("lost", Obstacle::NoRoute));
+        node.publish_all(&["lost", "lost"]);
+        node.pass(1_000);
+        assert!(refused(&node.publish("more", &plain())));
+        node.obstacle = None;
+        node.pass(8_100);
+        assert_eq!(node.moved(), moves(Reason::Expired, &["lost", "lost"]));
+        assert!(!refused(&node.publish("more", &plain())));
+    }
+}
+
+#[test]
+fn discarded_messages_are_counted_by_reason() {
+    let deduplicate = Some(Deduplicate { window: 9_000, values: 9 });
+    let rules = Rules { max_length: Some(3), delivery_limit: Some(0), deduplicate, ..Rules::default() };
+    let die = |node: &mut Node| {
+        node.publish_all(&["too many", "too many", "rejected", "returned"]);
+        (0..4).for_each(|_| drop(node.publish("twin", &keyed("1"))));
+        let (rejected, returned) = (node.get().unwrap().0, node.get().unwrap().0);
+        node.say(Local::Settle(vec![rejected], SettleReason::Rejected));
+        node.say(Local::Return(vec![returned]));
+        node.publish("expired", &expiring("10"));
+        node.pass(100);
+        node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
+    };
+    let mut node = Node::new(rules.clone());
+    die(&mut node);
+    let dead = [(Discard::Expired, 1), (Discard::MaxLength, 2), (Discard::DeliveryLimit, 1), (Discard::Rejected, 1)];
+    assert_eq!(node.discarded(), [&dead[..], &[(Discard::Duplicate, 3)]].concat());
+    let mut node = Node::dead_lettering(rules);
+    die(&mut node);
+    node.turn([Input::Discarded(QUEUE, Discard::Cycle, 2)]);
+    assert_eq!(node.discarded(), [(Discard::Cycle, 2), (Discard::Duplicate, 3)]);
+}
+
+#[test]
 fn the_head_makes_room_by_number_and_by_bytes_of_bodies() {
     let mut node = Node::dead_lettering(Rules { max_length: Some(2), ..Rules::default() });
     node.publish_all(&["a", "b", "c", "d"]);
@@ -561,11 +650,7 @@ fn what_is_refused_moves_on_if_it_is_to() {
 fn a_value_seen_before_is_confirmed_and_not_taken() {
     let known = Deduplicate { window: 1_000, values: 100 };
     let mut node = Node::new(Rules { deduplicate: Some(known), ..Rules::default() });
-    let value = |value: &'static str| {
-        let headers = FieldTable::from([("x-deduplication-header", Value::from(value))]);
-        PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
-    };
-    for (body, properties) in [("a", value("1")), ("b", value("2")), ("c", value("1")), ("d", plain()), ("e", plain())]
+    for (body, properties) in [("a", keyed("1")), ("b", keyed("2")), ("c", keyed("1")), ("d", plain()), ("e", plain())]
     {
         assert!(!refused(&node.publish(body, &properties)));
     }
@@ -573,10 +658,10 @@ fn a_value_seen_before_is_confirmed_and_not_taken() {
     node.say(Local::Settle(vec![a], SettleReason::Acked));
     node.pass(100);
     node.elect();
-    assert!(!refused(&node.publish("f", &value("1"))));
+    assert!(!refused(&node.publish("f", &keyed("1"))));
     assert_eq!(node.ready(), 3, "it is gone and still known, also to the next leader");
     node.pass(1_000);
-    node.publish("g", &value("1"));
+    node.publish("g", &keyed("1"));
     assert_eq!(node.ready(), 4);
 }
 

@@ -213,7 +213,7 @@ fn move_by(millis: i64) -> FieldTable {
 #[test]
 fn a_returned_message_rests_longer_each_time_and_keeps_its_place() {
     let retry = Some(Retry { min: 1_000, max: None, multiplier: Some(2) });
-    let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None });
+    let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None, at_least_once: false });
     let mut node = Node::new(Rules { retry, dead_letter, delivery_limit: Some(2), ..Rules::default() });
     node.publish(&[("", "a", FieldTable::default()), ("", "b", FieldTable::default())]);
     for pause in [1_000, 2_000] {

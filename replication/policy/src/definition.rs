@@ -59,7 +59,7 @@ pub(super) struct Meaning {
 
 /// Keys that are accepted but change nothing, with the reason.
 const IDLE: &[(&str, &str)] = &[
-    ("dead-letter-strategy", "dead-lettering is always at-least-once"),
+    ("dead-letter-strategy", "only the queue argument x-dead-letter-strategy keeps unroutable dead letters"),
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
     ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),

@@ -5,9 +5,16 @@ use std::collections::BTreeMap;
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
-use warren_shard::step::{Effects, Input, ToChannel, Transfers};
+use warren_shard::step::{Deferral, Effects, Input, Obstacle, Progress, ToChannel, Transfers};
 
 use super::{Event, MS, Mutation, Node, World};
+
+/// A deferral for one or two targets, or for lack of a route.
+pub(super) fn deferral(offset: Offset) -> Deferral {
+    let obstacles = [Obstacle::Queue(QueueId(1)), Obstacle::Queue(QueueId(2)), Obstacle::NoRoute];
+    let obstacles = obstacles.into_iter().skip(offset.0 as usize % 3).take(2).collect();
+    Deferral { offset, obstacles, progress: Progress::default() }
+}
 
 impl World {
     pub(super) fn turn(&mut self, node: usize) {
@@ -127,7 +134,7 @@ impl World {
         }
     }
 
-    /// Moves messages on: quickly, slowly, or never if the node ends.
+    /// Moves messages on: quickly, slowly, after retries, or never if the node ends.
     fn transfer(&mut self, node: usize, queue: QueueId, said: Transfers) {
         let Transfers::Move(epoch, transfers) = said else { return };
         let wall = self.nodes[node].wall(self.now);
@@ -140,7 +147,11 @@ impl World {
             let offsets = offsets.drain(..some).collect();
             let slow = if !self.calm && self.rng.percent(5) { 1_000 * MS } else { 3 * MS };
             let delay = self.rng.between(10, slow);
-            self.at(delay, node, Event::Moved { queue, epoch, offsets });
+            let event = match !self.calm && delay.is_multiple_of(8) {
+                true => Event::Deferred { queue, epoch, offsets },
+                false => Event::Moved { queue, epoch, offsets },
+            };
+            self.at(delay, node, event);
         }
     }
 

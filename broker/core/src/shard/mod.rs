@@ -24,14 +24,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Clock, Damage, Epoch, Moment, Offset, Process, QueueId, RemoteQueue};
+use warren_replication::types::{Clock, Damage, Moment, Process, QueueId, RemoteQueue};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage};
 
 use crate::peer::{LinkEvents, LinkHandle};
 use crate::restart;
 use crate::traces::Traces;
-use crate::transfer::ToMover;
+use crate::transfer::{Reports, ToMover};
 use driver::{Driver, OfNode};
 use mailbox::{Mail, Mailbox};
 use reader::Readers;
@@ -206,10 +206,10 @@ impl Shards {
         self.all(|| Mail::Input(input.clone()));
     }
 
-    /// Tells leaders on this node that messages have arrived in the queues that they were moved to.
-    pub fn transferred(&self, arrived: Vec<(QueueId, Epoch, Vec<Offset>)>) {
-        for (queue, epoch, offsets) in arrived {
-            self.of(queue).put(Mail::Input(Input::Transferred(queue, epoch, offsets)));
+    /// Passes the mover's reports to the leaders on this node.
+    pub fn transferred(&self, reports: Reports) {
+        for (queue, report) in reports {
+            self.of(queue).put(Mail::Input(report));
         }
     }
 

@@ -217,7 +217,7 @@ mod tests {
     }
 
     fn to(exchange: &'static str, key: Option<&'static str>) -> DeadLetter {
-        DeadLetter { exchange: exchange.into(), routing_key: key.map(Into::into) }
+        DeadLetter { exchange: exchange.into(), routing_key: key.map(Into::into), at_least_once: false }
     }
 
     fn headers(message: &Message) -> FieldTable {

@@ -8,6 +8,9 @@
 //! has confirmed it. So no failure loses a message, but a new leader lists its messages again, and
 //! some may then arrive twice.
 //!
+//! If a target is full or unavailable, the mover hands the transfer back as deferred, and the leader
+//! retries it later. Meanwhile messages for other targets pass.
+//!
 //! - `mover.rs`: the messages under way; `task.rs`: the task that drives the mover
 //! - `death.rs`: the headers of dead messages, and how cycles are found
 //! - `notice.rs`: what publishers are told
@@ -25,8 +28,8 @@ mod tests;
 
 use tokio::sync::mpsc;
 use warren_queue::DeadLetter;
-use warren_replication::types::{Epoch, Offset, QueueId};
-use warren_shard::step::Transfers;
+use warren_replication::types::QueueId;
+use warren_shard::step::{Input, Transfers};
 
 pub use task::run;
 
@@ -44,5 +47,5 @@ pub struct Moves {
 /// Takes the transfers of each turn from the shards, without blocking them.
 pub type ToMover = mpsc::UnboundedSender<Vec<Moves>>;
 
-/// Messages that have arrived at all their targets, by source queue and the epoch of its leader.
-pub type Arrived = Vec<(QueueId, Epoch, Vec<Offset>)>;
+/// The results of transfers, for the leaders of their source queues.
+pub type Reports = Vec<(QueueId, Input)>;

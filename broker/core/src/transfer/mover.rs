@@ -1,29 +1,24 @@
 //! Keeps track of messages under way and of the queues that have yet to confirm them. It has no
 //! task and no clock of its own.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use tracing::warn;
 use warren_amqp::Properties;
-use warren_membership::catalog::State;
+use warren_membership::catalog::{Queue, State, Value};
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::message::Message;
 use warren_replication::types::{Epoch, Offset, QueueId, Session};
-use warren_shard::step::{Local, ToChannel, Transfer, Transfers};
+use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers};
 
-use super::{Moves, death, notice};
+use super::{Moves, Reports, death, notice};
 use crate::batch::Batch;
 use crate::ports::Routing;
 use crate::routing::{copies, no_longer_delayed};
 
-/// The delay before a refused message is first published again. It doubles with each attempt.
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-/// The longest such delay.
-const LAST_RETRY: Duration = Duration::from_secs(30);
 /// The same warning is logged at most once in this time.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
@@ -39,20 +34,70 @@ struct Moving {
     is_notice: bool,
     /// Target queues that have not answered yet.
     waits: SmallVec<[QueueId; 2]>,
-    /// Target queues that have confirmed the message.
-    kept: SmallVec<[QueueId; 2]>,
-    /// Whether a target queue has refused the message.
-    refused: bool,
-    attempts: u32,
+    /// As in [`Progress::routed`], with the targets of this attempt.
+    routed: SmallVec<[QueueId; 2]>,
+    obstacles: Vec<Obstacle>,
 }
+
+impl Moving {
+    /// Whether the transfer is complete if this attempt succeeds.
+    fn is_last(&self) -> bool {
+        self.transfer.resumption.as_ref().is_none_or(|resumption| resumption.is_last)
+    }
+
+    /// The target whose backlog this attempt comes from.
+    fn retried_target(&self) -> Option<QueueId> {
+        match self.transfer.resumption.as_ref()?.obstacle {
+            Obstacle::Queue(target) => Some(target),
+            Obstacle::NoRoute => None,
+        }
+    }
+
+    /// Reduces the message's routes to the targets of this attempt. A retry goes only to its own
+    /// target. If that was deleted or unbound, it goes to the queues that are new among the routes.
+    fn select(&mut self, routes: &mut Vec<QueueId>) {
+        let retried = self.retried_target();
+        self.routed.retain(|routed| Some(*routed) != retried);
+        match retried.filter(|target| routes.contains(target)) {
+            Some(target) => *routes = vec![target],
+            None => routes.retain(|route| !self.routed.contains(route)),
+        }
+        self.routed.extend_from_slice(routes);
+    }
+
+    /// Notes that a target does not take the message now. Returns whether other messages would fail too.
+    fn obstructed(&mut self, catalog: &State, target: QueueId) -> bool {
+        // A message that can never fit must not wait at the head of the target's backlog.
+        let limit = catalog.queue(target).and_then(max_bytes).filter(|_| !self.is_notice);
+        let fits = limit.is_none_or(|limit| self.transfer.message.body.len() as u64 <= limit);
+        if !fits {
+            self.routed.retain(|routed| *routed != target);
+        }
+        self.obstacles.push(if fits { Obstacle::Queue(target) } else { Obstacle::NoRoute });
+        fits
+    }
+}
+
+/// A queue that this node leads.
+#[derive(Debug)]
+struct Source {
+    /// Transfers of other epochs are abandoned.
+    epoch: Epoch,
+    /// Targets that have refused a message. New messages for them are deferred without a publish, so
+    /// they neither overtake the backlog nor occupy the leader's window.
+    blocked: FxHashSet<QueueId>,
+}
+
+/// A message as it is to be published, with at least one target queue. The error holds the reason
+/// to drop it, or `None` if it did not have to go anywhere.
+type Routed = Result<(Message, Vec<QueueId>), Option<Discard>>;
 
 /// What the mover wants to be sent.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     /// Publishes to the target queues.
     pub(super) publishes: Vec<(QueueId, Local)>,
-    /// Messages that have arrived, for their leaders.
-    pub(super) arrived: Vec<(QueueId, Epoch, Vec<Offset>)>,
+    pub(super) reports: Reports,
 }
 
 /// All messages that leaders on this node want moved.
@@ -63,13 +108,12 @@ pub(super) struct Mover {
     longest: usize,
     /// The last sequence used (§4.8).
     sequence: u64,
-    /// The queues that this node leads, and their epochs. Transfers of other epochs are abandoned.
-    leading: FxHashMap<QueueId, Epoch>,
+    sources: FxHashMap<QueueId, Source>,
     moving: FxHashMap<u64, Moving>,
-    /// Refused messages, by the time of the next attempt. The sequence number keeps the keys unique.
-    retries: BTreeMap<(Instant, u64), Moving>,
     batch: Batch,
     arrived: FxHashMap<(QueueId, Epoch), Vec<Offset>>,
+    deferred: FxHashMap<(QueueId, Epoch), Vec<Deferral>>,
+    discarded: FxHashMap<(QueueId, Discard), u64>,
     complaints: FxHashMap<&'static str, Instant>,
 }
 
@@ -80,11 +124,12 @@ impl Mover {
             routing,
             longest,
             sequence: 0,
-            leading: FxHashMap::default(),
+            sources: FxHashMap::default(),
             moving: FxHashMap::default(),
-            retries: BTreeMap::new(),
             batch: Batch::default(),
             arrived: FxHashMap::default(),
+            deferred: FxHashMap::default(),
+            discarded: FxHashMap::default(),
             complaints: FxHashMap::default(),
         }
     }
@@ -94,25 +139,28 @@ impl Mover {
         for Moves { queue, dead_letter, transfers } in moves {
             let (epoch, transfers) = match transfers {
                 Transfers::Move(epoch, transfers) => (epoch, transfers),
+                Transfers::Unblocked(target) => {
+                    self.sources.entry(queue).and_modify(|source| _ = source.blocked.remove(&target));
+                    continue;
+                }
                 Transfers::Over => {
-                    self.leading.remove(&queue);
-                    self.retries.retain(|_, moving| moving.source != queue);
+                    self.sources.remove(&queue);
                     continue;
                 }
             };
-            self.leading.insert(queue, epoch);
+            self.sources.entry(queue).or_insert_with(|| Source { epoch, blocked: FxHashSet::default() }).epoch = epoch;
             let dead_letter = dead_letter.map(Arc::new);
             for transfer in transfers {
+                let progress = transfer.resumption.as_ref().map(|resumption| &resumption.progress);
                 let moving = Moving {
                     source: queue,
                     epoch,
                     dead_letter: dead_letter.clone(),
+                    is_notice: progress.is_some_and(|progress| progress.is_notice),
+                    routed: progress.map(|progress| SmallVec::from_slice(&progress.routed)).unwrap_or_default(),
                     transfer,
-                    is_notice: false,
                     waits: SmallVec::new(),
-                    kept: SmallVec::new(),
-                    refused: false,
-                    attempts: 0,
+                    obstacles: Vec::new(),
                 };
                 self.start(catalog, now, moving);
             }
@@ -122,101 +170,115 @@ impl Mover {
     /// Takes the answers of target queues.
     pub(super) fn answers(&mut self, catalog: &State, now: Instant, answers: Vec<(u16, ToChannel)>) {
         for (_, answer) in answers {
-            let (queue, ranges, kept) = match answer {
-                ToChannel::Confirmed(queue, ranges) | ToChannel::Missed(queue, ranges) => (queue, ranges, true),
-                ToChannel::Refused(queue, ranges) => (queue, ranges, false),
+            let (queue, ranges, refused) = match answer {
+                ToChannel::Confirmed(queue, ranges) | ToChannel::Missed(queue, ranges) => (queue, ranges, false),
+                ToChannel::Refused(queue, ranges) => (queue, ranges, true),
                 _ => continue,
             };
-            // A deleted queue refuses everything that it has not answered. It needs no retry.
-            let refused = !kept && catalog.queue(queue).is_some();
             for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                 self.answered(catalog, sequence, queue, refused, now);
             }
         }
     }
 
-    /// When to call [`Mover::retry`] next.
-    pub(super) fn next_retry(&self) -> Option<Instant> {
-        self.retries.first_key_value().map(|((due, _), _)| *due)
-    }
-
-    /// Publishes refused messages again whose delay is over.
-    pub(super) fn retry(&mut self, catalog: &State, now: Instant) {
-        while let Some(retry) = self.retries.first_entry().filter(|retry| retry.key().0 <= now) {
-            let moving = retry.remove();
-            if self.is_wanted(&moving) {
-                self.start(catalog, now, moving);
-            }
-        }
-    }
-
     /// Takes what is to be sent since the last call.
     pub(super) fn take(&mut self) -> Outgoing {
-        let arrived = self.arrived.drain().map(|((queue, epoch), offsets)| (queue, epoch, offsets));
-        Outgoing { arrived: arrived.collect(), publishes: self.batch.take() }
+        let discarded =
+            self.discarded.drain().map(|((queue, why), count)| (queue, Input::Discarded(queue, why, count)));
+        let arrived = self.arrived.drain().map(|((queue, epoch), all)| (queue, Input::Transferred(queue, epoch, all)));
+        let deferred = self.deferred.drain().map(|((queue, epoch), all)| (queue, Input::Deferred(queue, epoch, all)));
+        Outgoing { reports: discarded.chain(arrived).chain(deferred).collect(), publishes: self.batch.take() }
     }
 
-    fn is_wanted(&self, moving: &Moving) -> bool {
-        self.leading.get(&moving.source) == Some(&moving.epoch)
+    /// The message's queue, if its leader still waits for the result.
+    fn source(&mut self, moving: &Moving) -> Option<&mut Source> {
+        self.sources.get_mut(&moving.source).filter(|source| source.epoch == moving.epoch)
     }
 
-    /// Publishes a message to its targets. If it has none, it counts as arrived.
+    /// Publishes a message to those of its targets that can be expected to take it.
     fn start(&mut self, catalog: &State, now: Instant, mut moving: Moving) {
-        let routed = if moving.is_notice { self.notice(catalog, &moving) } else { self.route(catalog, now, &moving) };
-        let Some((message, mut targets)) = routed else { return self.arrive(catalog, now, moving) };
-        targets.retain(|target| !moving.kept.contains(target));
-        let Some((last, others)) = targets.split_last() else { return self.arrive(catalog, now, moving) };
+        let routed = if moving.is_notice {
+            self.notice(catalog, &moving).ok_or(None)
+        } else {
+            self.route(catalog, now, &moving)
+        };
+        let (message, mut targets) = match routed {
+            Ok(routed) => routed,
+            Err(why) => return self.without_route(catalog, now, moving, why),
+        };
+        moving.select(&mut targets);
+        let Some(source) = self.source(&moving) else { return };
+        targets.retain(|target| {
+            let is_blocked = source.blocked.contains(target) && moving.retried_target() != Some(*target);
+            let waits = is_blocked || catalog.queue(*target).is_some_and(is_unavailable);
+            if waits {
+                moving.obstructed(catalog, *target);
+            }
+            !waits
+        });
+        let Some((last, others)) = targets.split_last() else { return self.finish(catalog, now, moving) };
         self.sequence += 1;
         for target in others {
             self.batch.publish(*target, self.session, self.sequence, message.clone());
         }
         self.batch.publish(*last, self.session, self.sequence, message);
-        moving.refused = false;
         moving.waits = targets.into();
         self.moving.insert(self.sequence, moving);
     }
 
-    /// The message as it is to be published, and its target queues. `None` means that it is dropped.
-    fn route(&mut self, catalog: &State, now: Instant, moving: &Moving) -> Option<(Message, Vec<QueueId>)> {
-        let queue = catalog.queue(moving.source)?;
+    /// Drops a message that has no target, unless its queue keeps such dead letters.
+    fn without_route(&mut self, catalog: &State, now: Instant, mut moving: Moving, why: Option<Discard>) {
+        if why.is_some() && moving.dead_letter.as_ref().is_some_and(|to| to.at_least_once) {
+            // Former targets may be bound again, and not all of them have the message.
+            moving.routed.clear();
+            moving.obstacles.push(Obstacle::NoRoute);
+        } else if let Some(why) = why.filter(|_| moving.is_last()) {
+            *self.discarded.entry((moving.source, why)).or_default() += 1;
+        }
+        self.finish(catalog, now, moving);
+    }
+
+    fn route(&mut self, catalog: &State, now: Instant, moving: &Moving) -> Routed {
+        let queue = catalog.queue(moving.source).ok_or(None)?;
         let Transfer { reason, message, .. } = &moving.transfer;
         let (exchange, message) = match (reason, &queue.waiting_room_of, &moving.dead_letter) {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
-                std::str::from_utf8(&to.exchange).ok()?,
+                std::str::from_utf8(&to.exchange).or(Err(Some(Discard::Unroutable)))?,
                 death::of(message, &queue.name, *reason, to, seconds(), self.longest),
             ),
-            _ => return None,
+            _ => return Err(Discard::of(*reason)),
         };
+        let keeps = moving.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
         let properties = Properties::parse(&message.properties).ok();
         let headers = properties.as_ref().and_then(Properties::headers);
         let selected = headers.and_then(|headers| copies::keys(&headers).ok()).unwrap_or_default();
         let keys = std::iter::once(&message.routing_key).chain(&selected);
         let keys: SmallVec<[&str; 2]> = keys.filter_map(|key| std::str::from_utf8(key).ok()).collect();
-        let Some(mut targets) = self.routing.route(&queue.vhost, exchange, &keys, properties.as_ref()) else {
-            self.complain(now, "dead messages are dropped: their exchange does not exist", || {
-                format!("{} to exchange '{exchange}'", queue.resource())
-            });
-            return None;
-        };
+        let routes = self.routing.route(&queue.vhost, exchange, &keys, properties.as_ref());
         drop(keys);
+        let example = || format!("{} to exchange '{exchange}'", queue.resource());
+        if keeps && routes.as_ref().is_none_or(Vec::is_empty) {
+            self.complain(now, "dead letters have no route and are kept until they have one", example);
+        } else if routes.is_none() {
+            self.complain(now, "dead messages are dropped: their exchange does not exist", example);
+        }
+        let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Discard::Unroutable))?;
         if !matches!(reason, Reason::Due | Reason::Rejected) {
             let deaths = properties.as_ref().map(death::deaths).unwrap_or_default();
             targets.retain(|target| {
-                let cycle = catalog.queue(*target).is_some_and(|to| death::is_cycle(&to.name, &deaths));
-                if cycle {
-                    self.complain(now, "dead messages are dropped: they would go round for ever", || {
-                        format!(
-                            "{} to {}",
-                            queue.resource(),
-                            catalog.queue(*target).map(|to| to.resource().to_string()).unwrap_or_default()
-                        )
-                    });
-                }
-                !cycle
+                let Some(to) = catalog.queue(*target).filter(|to| death::is_cycle(&to.name, &deaths)) else {
+                    return true;
+                };
+                let warning = match keeps {
+                    true => "dead letters are not routed to a queue that would form a cycle",
+                    false => "dead messages are dropped: they would go round for ever",
+                };
+                self.complain(now, warning, || format!("{} to {}", queue.resource(), to.resource()));
+                false
             });
         }
-        Some((message, targets))
+        if targets.is_empty() { Err(Some(Discard::Cycle)) } else { Ok((message, targets)) }
     }
 
     /// The notice for the message's publisher, and its target queue.
@@ -232,35 +294,36 @@ impl Mover {
         let Some(moving) = self.moving.get_mut(&sequence) else { return };
         let Some(place) = moving.waits.iter().position(|waited| *waited == queue) else { return };
         moving.waits.swap_remove(place);
-        moving.refused |= refused;
-        if !refused {
-            moving.kept.push(queue);
+        // A deleted queue also refuses. The retry then finds the routes that are left.
+        if refused
+            && moving.obstructed(catalog, queue)
+            && let Some(source) = self.sources.get_mut(&moving.source).filter(|source| source.epoch == moving.epoch)
+        {
+            source.blocked.insert(queue);
         }
-        if !moving.waits.is_empty() {
-            return;
-        }
-        let Some(mut moving) = self.moving.remove(&sequence) else { return };
-        if !moving.refused {
-            return self.arrive(catalog, now, moving);
-        }
-        if self.is_wanted(&moving) {
-            let wait = FIRST_RETRY.saturating_mul(1 << moving.attempts.min(10)).min(LAST_RETRY);
-            moving.attempts += 1;
-            self.retries.insert((now + wait, sequence), moving);
+        if moving.waits.is_empty()
+            && let Some(moving) = self.moving.remove(&sequence)
+        {
+            self.finish(catalog, now, moving);
         }
     }
 
-    /// The message or its notice has arrived. The notice comes last, so that a queue that refuses
-    /// notices does not hold up dead letters.
-    fn arrive(&mut self, catalog: &State, now: Instant, moving: Moving) {
-        if !self.is_wanted(&moving) {
+    /// Ends an attempt. The notice comes last, so that a queue that refuses notices does not hold up
+    /// dead letters.
+    fn finish(&mut self, catalog: &State, now: Instant, moving: Moving) {
+        if self.source(&moving).is_none() {
             return;
         }
-        let Transfer { offset, reason, message, .. } = &moving.transfer;
-        if !moving.is_notice && *reason != Reason::Due && message.is_marked() {
-            return self.start(catalog, now, Moving { is_notice: true, kept: SmallVec::new(), attempts: 0, ..moving });
+        let (leader, Transfer { offset, reason, message, .. }) = ((moving.source, moving.epoch), &moving.transfer);
+        if !moving.obstacles.is_empty() {
+            let progress = Progress { is_notice: moving.is_notice, routed: moving.routed.as_slice().into() };
+            let deferral = Deferral { offset: *offset, obstacles: moving.obstacles, progress };
+            self.deferred.entry(leader).or_default().push(deferral);
+        } else if !moving.is_notice && moving.is_last() && *reason != Reason::Due && message.is_marked() {
+            self.start(catalog, now, Moving { is_notice: true, routed: SmallVec::new(), ..moving });
+        } else {
+            self.arrived.entry(leader).or_default().push(*offset);
         }
-        self.arrived.entry((moving.source, moving.epoch)).or_default().push(*offset);
     }
 
     /// Logs a warning, unless the same one was logged within [`COMPLAIN_EVERY`].
@@ -271,6 +334,18 @@ impl Mover {
             warn!(example = which(), "{what}");
         }
     }
+}
+
+/// Whether a publish to this queue would stay unanswered until the confirm timeout.
+fn is_unavailable(queue: &Queue) -> bool {
+    let assignment = &queue.assignment;
+    assignment.leader.is_none() || assignment.isr.len() < assignment.min_in_sync as usize
+}
+
+/// The queue's limit on the bytes of message bodies, by its arguments and its policy.
+fn max_bytes(queue: &Queue) -> Option<u64> {
+    let argument = queue.arguments.get("x-max-length-bytes").and_then(Value::as_integer);
+    argument.and_then(|bytes| u64::try_from(bytes).ok()).into_iter().chain(queue.plan.limits.max_length_bytes).min()
 }
 
 /// Rewrites the headers of a message whose delay is over.

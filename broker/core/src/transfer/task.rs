@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::mpsc;
-use tokio::time::sleep_until;
 use warren_replication::types::{Process, Session};
 
 use super::mover::{Mover, Outgoing};
-use super::{Arrived, Moves};
+use super::{Moves, Reports};
 use crate::ports::{QueueAccess, Routing};
 
 /// The mover's connection number on this node. Those of clients count up from 1.
@@ -17,7 +16,7 @@ const CONNECTION: u64 = u64::MAX;
 const MOST: usize = 64;
 
 /// Moves messages until the shards are gone. `longest_properties` is the number of octets that a
-/// message's properties may have to fit into one frame to a client. `tell_arrived` informs the
+/// message's properties may have to fit into one frame to a client. `report` informs the
 /// leaders on this node.
 pub async fn run(
     mut moves: mpsc::UnboundedReceiver<Vec<Moves>>,
@@ -25,7 +24,7 @@ pub async fn run(
     routing: Arc<dyn Routing>,
     queues: Arc<dyn QueueAccess>,
     longest_properties: usize,
-    tell_arrived: impl Fn(Arrived) + Send,
+    report: impl Fn(Reports) + Send,
 ) {
     let session = Session { process: me, connection: CONNECTION, channel: 0, opened: 0 };
     let mut mover = Mover::new(session, routing, longest_properties);
@@ -33,31 +32,22 @@ pub async fn run(
     queues.register(CONNECTION, to);
     let (mut moved, mut answered) = (Vec::new(), Vec::new());
     loop {
-        let retry = mover.next_retry();
-        let is_retrying = retry.is_some();
-        let due = async move {
-            if let Some(due) = retry {
-                sleep_until(due.into()).await;
-            }
-        };
         tokio::select! {
             count = moves.recv_many(&mut moved, MOST) => if count == 0 { return },
             count = answers.recv_many(&mut answered, MOST) => if count == 0 { return },
-            () = due, if is_retrying => {}
         }
         let now = Instant::now();
         {
             let catalog = queues.catalog();
             moved.drain(..).for_each(|moves| mover.moves(&catalog, now, moves));
             answered.drain(..).for_each(|events| mover.answers(&catalog, now, events));
-            mover.retry(&catalog, now);
         }
-        let Outgoing { publishes, arrived } = mover.take();
+        let Outgoing { publishes, reports } = mover.take();
         if !publishes.is_empty() {
             queues.submit(publishes);
         }
-        if !arrived.is_empty() {
-            tell_arrived(arrived);
+        if !reports.is_empty() {
+            report(reports);
         }
     }
 }

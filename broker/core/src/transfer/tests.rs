@@ -1,7 +1,7 @@
 //! Tests the mover with a real catalog and real routes. The tests play the queues.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
@@ -12,7 +12,7 @@ use warren_membership::catalog::{
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::message::{Message, marked};
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
-use warren_shard::step::{Local, ToChannel, Transfer, Transfers};
+use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Resumption, ToChannel, Transfer, Transfers};
 
 use super::Moves;
 use super::mover::Mover;
@@ -27,6 +27,8 @@ struct World {
     routes: Arc<Routes>,
     mover: Mover,
     now: Instant,
+    deferred: Vec<Deferral>,
+    discarded: Vec<(Discard, u64)>,
 }
 
 /// A publish that a queue has received: queue, sequence, message.
@@ -37,7 +39,14 @@ impl World {
         let routes = Arc::new(Routes::new());
         let session = Session { process: ME, connection: 9, channel: 0, opened: 0 };
         let mover = Mover::new(session, Arc::clone(&routes) as _, usize::MAX);
-        let mut world = Self { state: State::default(), routes, mover, now: Instant::now() };
+        let mut world = Self {
+            state: State::default(),
+            routes,
+            mover,
+            now: Instant::now(),
+            deferred: Vec::new(),
+            discarded: Vec::new(),
+        };
         world.apply(Command::Register {
             name: "a".into(),
             process: ME,
@@ -57,6 +66,10 @@ impl World {
     }
 
     fn queue(&mut self, name: &str) -> QueueId {
+        self.queue_with(name, Arguments::new())
+    }
+
+    fn queue_with(&mut self, name: &str, arguments: Arguments) -> QueueId {
         self.apply(Command::DeclareQueue(DeclareQueue {
             vhost: "/".into(),
             name: name.into(),
@@ -64,7 +77,7 @@ impl World {
             durable: true,
             exclusive: false,
             auto_delete: false,
-            arguments: Arguments::new(),
+            arguments,
             owner: OWNER,
             live: vec![ME],
         }));
@@ -102,11 +115,26 @@ impl World {
             let Local::Publish { messages, .. } = request else { panic!("{request:?}") };
             given.extend(messages.into_iter().map(|(sequence, message)| (queue, sequence, message)));
         }
-        let arrived = out.arrived.into_iter().map(|(queue, epoch, offsets)| {
-            assert_eq!(epoch, EPOCH);
-            (queue, offsets.into_iter().map(|offset| offset.0).collect())
-        });
-        (given, arrived.collect())
+        let mut arrived = Vec::new();
+        for (_, report) in out.reports {
+            match report {
+                Input::Transferred(queue, EPOCH, offsets) => {
+                    arrived.push((queue, offsets.iter().map(|o| o.0).collect()))
+                }
+                Input::Deferred(_, EPOCH, deferrals) => self.deferred.extend(deferrals),
+                Input::Discarded(_, why, count) => self.discarded.push((why, count)),
+                other => panic!("{other:?}"),
+            }
+        }
+        (given, arrived)
+    }
+
+    /// The transfer as its leader retries it after the last deferral, which has only this obstacle.
+    fn resumed(&mut self, transfer: Transfer, obstacle: Obstacle) -> Vec<Transfer> {
+        assert_eq!(self.told(), (vec![], vec![]));
+        let Deferral { offset, obstacles, progress } = self.deferred.pop().unwrap();
+        assert_eq!((offset, obstacles), (transfer.offset, vec![obstacle]));
+        vec![Transfer { resumption: Some(Box::new(Resumption { obstacle, progress, is_last: true })), ..transfer }]
     }
 
     /// The queues that have received a publish, and the messages that have arrived.
@@ -117,13 +145,13 @@ impl World {
 }
 
 fn to(exchange: &'static str, key: Option<&'static str>) -> DeadLetter {
-    DeadLetter { exchange: exchange.into(), routing_key: key.map(Bytes::from) }
+    DeadLetter { exchange: exchange.into(), routing_key: key.map(Bytes::from), at_least_once: false }
 }
 
 fn dead(offset: u64, reason: Reason) -> Transfer {
     let properties = PropertiesBuilder::default().encode();
     let message = Message { exchange: "x".into(), routing_key: "k".into(), properties, body: "body".into() };
-    Transfer { offset: Offset(offset), reason, count: 0, message }
+    Transfer { offset: Offset(offset), reason, count: 0, message, resumption: None }
 }
 
 #[test]
@@ -161,10 +189,71 @@ fn what_leads_nowhere_has_arrived_at_once() {
         world.moves(source, to, vec![dead(1, Reason::Expired)]);
         assert_eq!(world.told(), (vec![], vec![(source, vec![1])]));
     }
+    let unroutable = (Discard::Unroutable, 1);
+    assert_eq!(world.discarded, [unroutable, unroutable, unroutable, (Discard::Expired, 1)]);
 }
 
 #[test]
-fn a_refused_message_is_tried_again_only_where_it_was_refused() {
+fn a_dead_letter_without_a_route_is_kept_under_at_least_once() {
+    let mut world = World::new();
+    let source = world.queue("source");
+    let keeping = |exchange, key| Some(DeadLetter { at_least_once: true, ..to(exchange, key) });
+    for to in [keeping("nowhere", None), keeping("", Some("source")), keeping("amq.fanout", None)] {
+        world.moves(source, to, vec![dead(1, Reason::Expired)]);
+        assert_eq!(world.told(), (vec![], vec![]));
+    }
+    assert_eq!((world.deferred.len(), world.discarded.len()), (3, 0));
+    let late = world.queue("late");
+    world.bind("amq.fanout", "late", "");
+    let retry = world.resumed(dead(1, Reason::Expired), Obstacle::NoRoute);
+    world.moves(source, keeping("amq.fanout", None), retry);
+    world.confirm(late, 1);
+    assert_eq!(world.told(), (vec![late.0], vec![(source, vec![1])]));
+}
+
+#[test]
+fn a_target_that_refuses_gets_only_retries_while_the_others_get_new_messages() {
+    let mut world = World::new();
+    let (source, one, two) = (world.queue("source"), world.queue("one"), world.queue("two"));
+    world.bind("amq.fanout", "one", "");
+    world.bind("amq.fanout", "two", "");
+    let to = || Some(to("amq.fanout", None));
+    world.moves(source, to(), vec![dead(7, Reason::Rejected)]);
+    world.take();
+    world.confirm(one, 1);
+    world.answer(ToChannel::Refused(two, vec![(1, 1)]));
+    let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
+
+    world.moves(source, to(), vec![dead(8, Reason::Rejected)]);
+    assert_eq!(world.told(), (vec![one.0], vec![]));
+    world.confirm(one, 2);
+    world.resumed(dead(8, Reason::Rejected), Obstacle::Queue(two));
+
+    world.moves(source, to(), retry);
+    world.confirm(two, 3);
+    assert_eq!(world.told(), (vec![two.0], vec![(source, vec![7])]));
+    let unblocked = Moves { queue: source, dead_letter: to(), transfers: Transfers::Unblocked(two) };
+    world.mover.moves(&world.state, world.now, vec![unblocked]);
+    world.moves(source, to(), vec![dead(9, Reason::Rejected)]);
+    assert_eq!(world.told().0, [one.0, two.0]);
+}
+
+#[test]
+fn a_message_that_can_never_fit_does_not_block_its_target() {
+    let mut world = World::new();
+    let source = world.queue("source");
+    let small = world.queue_with("small", Arguments::from([("x-max-length-bytes".to_owned(), Value::I32(3))]));
+    world.moves(source, Some(to("", Some("small"))), vec![dead(7, Reason::Rejected)]);
+    world.take();
+    world.answer(ToChannel::Refused(small, vec![(1, 1)]));
+    let mut transfers = world.resumed(dead(7, Reason::Rejected), Obstacle::NoRoute);
+    transfers.push(dead(8, Reason::Rejected));
+    world.moves(source, Some(to("", Some("small"))), transfers);
+    assert_eq!(world.told().0, [small.0, small.0]);
+}
+
+#[test]
+fn a_message_for_a_deleted_queue_goes_to_its_replacement_only() {
     let mut world = World::new();
     let (source, one, two) = (world.queue("source"), world.queue("one"), world.queue("two"));
     world.bind("amq.fanout", "one", "");
@@ -172,36 +261,15 @@ fn a_refused_message_is_tried_again_only_where_it_was_refused() {
     world.moves(source, Some(to("amq.fanout", None)), vec![dead(7, Reason::Rejected)]);
     world.take();
     world.confirm(one, 1);
+    world.apply(Command::DeleteQueue { queue: two, compared: None });
     world.answer(ToChannel::Refused(two, vec![(1, 1)]));
-    assert_eq!(world.told(), (vec![], vec![]));
-    let mut waits = vec![];
-    for sequence in 2..12 {
-        let due = world.mover.next_retry().unwrap();
-        waits.push(due - world.now);
-        world.mover.retry(&world.state, world.now);
-        assert_eq!(world.told(), (vec![], vec![]), "it is not yet due");
-        world.now = due;
-        world.mover.retry(&world.state, world.now);
-        assert_eq!(world.told(), (vec![two.0], vec![]));
-        world.answer(ToChannel::Refused(two, vec![(sequence, sequence)]));
-    }
-    assert!(waits.is_sorted() && waits[0] < Duration::from_secs(1) && waits[9] == Duration::from_secs(30));
-    world.now = world.mover.next_retry().unwrap();
-    world.mover.retry(&world.state, world.now);
-    world.confirm(two, 12);
-    assert_eq!(world.told(), (vec![two.0], vec![(source, vec![7])]));
-    assert_eq!(world.mover.next_retry(), None);
-}
-
-#[test]
-fn a_queue_that_is_deleted_meanwhile_is_not_waited_for() {
-    let mut world = World::new();
-    let (source, one) = (world.queue("source"), world.queue("one"));
-    world.moves(source, Some(to("", Some("one"))), vec![dead(7, Reason::Rejected)]);
-    world.take();
-    world.apply(Command::DeleteQueue { queue: one, compared: None });
-    world.answer(ToChannel::Refused(one, vec![(1, 1)]));
+    let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
+    world.moves(source, Some(to("amq.fanout", None)), retry.clone());
     assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+    let replacement = world.queue("two");
+    world.bind("amq.fanout", "two", "");
+    world.moves(source, Some(to("amq.fanout", None)), retry);
+    assert_eq!((world.told().0, world.discarded), (vec![replacement.0], vec![]));
 }
 
 #[test]
@@ -211,11 +279,10 @@ fn who_leads_no_more_is_not_answered() {
     let over = |queue| Moves { queue, dead_letter: None, transfers: Transfers::Over };
     world.moves(source, Some(to("", Some("one"))), vec![dead(7, Reason::Rejected), dead(8, Reason::Rejected)]);
     world.take();
-    world.answer(ToChannel::Refused(one, vec![(2, 2)]));
     world.mover.moves(&world.state, world.now, vec![over(source)]);
-    assert_eq!(world.mover.next_retry(), None);
+    world.answer(ToChannel::Refused(one, vec![(2, 2)]));
     world.confirm(one, 1);
-    assert_eq!(world.told(), (vec![], vec![]));
+    assert_eq!((world.told(), world.deferred), ((vec![], vec![]), vec![]));
 }
 
 #[test]
@@ -229,6 +296,7 @@ fn only_what_a_client_rejected_comes_back_to_its_queue() {
         let (given, arrived) = world.told();
         assert_eq!((given.is_empty(), arrived.is_empty()), (!goes, goes), "{reason:?}");
     }
+    assert_eq!(world.discarded, [(Discard::Cycle, 1); 3]);
 }
 
 #[test]
@@ -335,8 +403,8 @@ fn the_notice_follows_the_dead_letter_which_asks_for_no_other() {
     assert_eq!(world.told(), (vec![heard.0], vec![]));
     // What refuses the notice does not get the letter again.
     world.answer(ToChannel::Refused(heard, vec![(2, 2)]));
-    world.now = world.mover.next_retry().unwrap();
-    world.mover.retry(&world.state, world.now);
+    let retry = world.resumed(watched(7, Reason::Rejected), Obstacle::Queue(heard));
+    world.moves(source, to(), retry);
     assert_eq!(world.told(), (vec![heard.0], vec![]));
     world.confirm(heard, 3);
     assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));

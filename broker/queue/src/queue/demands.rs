@@ -93,6 +93,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.ready.body_bytes()
     }
 
+    /// The mean body size of all messages, ready or not, if a rule limits bytes; otherwise 0.
+    #[must_use]
+    pub fn mean_body_size(&self) -> u64 {
+        self.ready.mean_body_size()
+    }
+
     /// Makes this message leave, and ends its hold if there is one. False if it is leaving already,
     /// or is not in the queue.
     pub fn doom(&mut self, offset: u64) -> bool {

@@ -57,7 +57,7 @@ impl Leader {
             return Closing::InUse;
         }
         let rests = self.queue.as_ref().is_some_and(|queue| queue.has_resting());
-        if if_empty && (counts.ready > 0 || rests || coming || self.intake.has_more()) {
+        if if_empty && (counts.ready + self.moves.deferred() > 0 || rests || coming || self.intake.has_more()) {
             return Closing::NotEmpty;
         }
         self.close_now(log.clock.now);

@@ -67,8 +67,12 @@ impl Leader {
             let ready = self.queue.as_ref().map_or(queue_state.live().len(), |queue| queue.counts().ready);
             let coming = log.replica.next_offset().0 - queue_state.next_offset().0;
             let bodies = self.queue.as_ref().map_or(0, |queue| queue.body_bytes()) + self.gate.bytes;
+            // Dead letters that are kept indefinitely count against the limits, so that they are bounded too.
+            let keeps = self.rules.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
+            let kept = if keeps { self.moves.deferred() } else { 0 };
+            let bodies = bodies + kept * self.queue.as_ref().map_or(0, |queue| queue.mean_body_size());
             let room = |max: Option<u64>, used: u64| max.map_or(u64::MAX, |max| max.saturating_sub(used));
-            terms.room = Some((room(self.rules.max_length, ready + coming), room(self.rules.max_bytes, bodies)));
+            terms.room = Some((room(self.rules.max_length, ready + coming + kept), room(self.rules.max_bytes, bodies)));
             terms.keep = self.rules.overflow == Overflow::RejectPublishDeadLetter && self.rules.dead_letter.is_some();
         }
         if knows {

@@ -14,7 +14,7 @@ use warren_replication::types::{Offset, Process};
 use super::questions::Question;
 use super::{Leader, Log, only, options, with_origins};
 use crate::cluster_view::ClusterView;
-use crate::step::TraceEvent;
+use crate::step::{Discard, TraceEvent};
 use crate::takeover::Waits;
 
 impl Leader {
@@ -259,8 +259,10 @@ impl Leader {
             }
         });
         if !offsets.is_empty() {
-            if reason == SettleReason::Acked {
-                self.totals.acked += offsets.len() as u64;
+            match reason {
+                SettleReason::Acked => self.totals.acked += offsets.len() as u64,
+                SettleReason::Rejected => self.totals.discard(Discard::Rejected, offsets.len() as u64),
+                _ => {}
             }
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
             log.propose(Proposal::Settle { offsets, reason });

@@ -5,11 +5,13 @@
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
 //! - `origins` recognizes publishes that come again over another connection
 //! - `supply` keeps the next bodies ready, `moves` lists what moves to other queues
+//! - `backlogs` retries the moves that a target queue has refused or that have no route
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
+mod backlogs;
 mod closing;
 mod departed;
 mod gate;
@@ -44,11 +46,12 @@ use warren_replication::types::{Assignment, Boot, Clock, Epoch, Index, Moment, N
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
+use crate::dedup_keys;
 use crate::local_queue::Reader;
 use crate::outbox::Outboxes;
 use crate::seek::Wanted;
 use crate::settings::Settings;
-use crate::step::{CatalogRequest, Totals, TraceEvent};
+use crate::step::{CatalogRequest, Discard, Totals, TraceEvent};
 use crate::takeover::{Takeover, Waits};
 use closing::Closed;
 pub(crate) use departed::Departed;
@@ -205,7 +208,7 @@ impl Leader {
         self.takeover.predecessor_over(cluster.now)
     }
 
-    /// When the next message comes due, or the unused queue expires.
+    /// When the next message comes due, a transfer is retried, or the unused queue expires.
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
         let queue = self.queue.as_ref().filter(|_| !self.rules.standby)?;
         // The wall clock may be set, so this is looked at again soon.
@@ -216,7 +219,7 @@ impl Leader {
         });
         let unused = self.rules.expires.filter(|_| !self.in_use);
         let unused = unused.map(|expires| self.used.plus_micros(expires.saturating_mul(1_000)));
-        message.into_iter().chain(unused).min()
+        message.into_iter().chain(unused).chain(self.moves.next_retry()).min()
     }
 
     /// Whether anything here depends on time passing.
@@ -322,9 +325,17 @@ impl Leader {
             watermark,
             ..
         } = committed;
+        let published_before = self.totals.published;
         for (session, ranges) in confirmed {
             self.totals.published += ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
             self.outboxes.to(session.process).confirm(session, ranges);
+        }
+        if dedup_keys::asks(&self.rules) {
+            // Duplicates are confirmed without an offset. Refused messages that move on have one.
+            let (doomed, end) = (queue_state.doomed(), first_offset.0 + weights.len() as u64);
+            let refused = if refused.is_empty() { 0 } else { doomed.len_below(end) - doomed.len_below(first_offset.0) };
+            let answered = self.totals.published - published_before + refused;
+            self.totals.discard(Discard::Duplicate, answered.saturating_sub(weights.len() as u64));
         }
         for (session, ranges) in refused {
             self.outboxes.to(session.process).refuse(session, ranges);
@@ -501,6 +512,7 @@ impl Leader {
         self.answer_due(auto_delete, log);
         self.serve_gets(log, budget);
         self.follow_orders(log, cluster);
+        self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
         self.request(cluster.now, auto_delete)
     }

@@ -4,6 +4,8 @@
 //! that it has arrived, and is then settled by a record. A new leader finds unfinished moves in its
 //! log and starts them again, so a message may be moved twice but is never lost.
 //!
+//! A transfer that the mover defers frees its place in the window and waits in `backlogs`.
+//!
 //! A message that is only reported as waiting stays in the queue as before.
 
 use std::collections::BTreeMap;
@@ -16,12 +18,13 @@ use warren_ranges::RangeSet;
 use warren_replication::message::Message;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
-use warren_replication::types::Offset;
+use warren_replication::types::{Moment, Offset, QueueId};
 
+use super::backlogs::Backlogs;
 use crate::bodies::{Bodies, Budget};
 use crate::seek::{Seek, Wanted};
 use crate::settings::Settings;
-use crate::step::Transfer;
+use crate::step::{Deferral, Transfer};
 
 /// What the mover has of a message.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +42,7 @@ pub(crate) struct Moves {
     /// Handed to the mover.
     moving: FxHashMap<u64, Moving>,
     moving_bytes: usize,
+    backlogs: Backlogs,
     /// To be handed to the mover at the end of this turn.
     out: Vec<Transfer>,
     pub(super) seek: Seek,
@@ -57,30 +61,71 @@ impl Moves {
             // What leaves is no longer reported as waiting.
             if let Some(reported) = self.waiting.get_mut(&Reason::Waiting) {
                 reported.remove_one(offset);
+                self.backlogs.forget(offset);
             }
             self.waiting.entry(reason).or_default().insert_one(offset);
         }
     }
 
     /// Removes the dead letters that the mover does not have yet, as the queue no longer has a dead
-    /// letter exchange.
+    /// letter exchange. Deferred ones stay, and the mover drops them at their next attempt.
     pub(super) fn give_up(&mut self) -> Vec<(Reason, RangeSet)> {
-        self.waiting.extract_if(.., |reason, _| reason.is_death()).collect()
+        let mut given_up: Vec<_> = self.waiting.extract_if(.., |reason, _| reason.is_death()).collect();
+        for (reason, offsets) in &mut given_up {
+            for retry in self.backlogs.attempted().filter(|offset| offsets.remove_one(*offset)) {
+                self.waiting.entry(*reason).or_default().insert_one(retry);
+            }
+        }
+        given_up
     }
 
     /// The mover is done with the message. Returns why it had it; `None` if the message has left the
-    /// queue already.
+    /// queue already or still waits for another target.
     pub(super) fn arrived(&mut self, offset: u64) -> Option<Reason> {
+        let reason = self.take_back(offset)?.reason;
+        self.backlogs.arrived(offset).then_some(reason)
+    }
+
+    /// The mover could not complete a transfer.
+    pub(crate) fn defer(&mut self, deferral: Deferral) {
+        let offset = deferral.offset.0;
+        match self.take_back(offset) {
+            Some(Moving { reason, then: None, .. }) => self.backlogs.defer(deferral, reason),
+            // A message that is leaving is no longer reported as waiting.
+            _ => self.backlogs.forget(offset),
+        }
+    }
+
+    /// Frees the message's place in the window.
+    fn take_back(&mut self, offset: u64) -> Option<Moving> {
         let moving = self.moving.remove(&offset)?;
         self.moving_bytes -= moving.weight;
         if let Some(reason) = moving.then {
             self.waiting.entry(reason).or_default().insert_one(offset);
         }
-        Some(moving.reason)
+        Some(moving)
+    }
+
+    /// Queues deferred messages again whose retry is due. One backlog gets at most half the window.
+    pub(super) fn retry(&mut self, now: Moment, settings: &Settings) {
+        for (offset, reason) in self.backlogs.retry(now, settings.transfer_messages.div_ceil(2)) {
+            self.waiting.entry(reason).or_default().insert_one(offset);
+        }
+    }
+
+    /// When [`Moves::retry`] has work next.
+    pub(super) fn next_retry(&self) -> Option<Moment> {
+        self.backlogs.due()
+    }
+
+    /// The number of messages that wait for a target queue or a route.
+    pub(crate) fn deferred(&self) -> u64 {
+        self.backlogs.len()
     }
 
     /// The message's settle is committed, so there is room for another.
     pub(super) fn over(&mut self, offset: u64) {
+        self.backlogs.forget(offset);
         if let Some(moving) = self.moving.remove(&offset) {
             self.moving_bytes -= moving.weight;
         } else {
@@ -89,7 +134,7 @@ impl Moves {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.values().all(RangeSet::is_empty) && self.moving.is_empty()
+        self.waiting.values().all(RangeSet::is_empty) && self.moving.is_empty() && self.deferred() == 0
     }
 
     fn first(&self) -> Option<(u64, Reason)> {
@@ -104,8 +149,8 @@ impl Moves {
         self.waiting.get_mut(&reason).map(|waiting| waiting.remove_one(offset));
         self.moving.insert(offset, Moving { reason, weight: message.weight(), then: None });
         self.moving_bytes += message.weight();
-        let offset = Offset(offset);
-        self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message });
+        let (offset, resumption) = (Offset(offset), self.backlogs.resumption(offset));
+        self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message, resumption });
     }
 
     /// Hands out messages whose bodies are in memory.
@@ -162,6 +207,11 @@ impl Moves {
     pub(crate) fn take(&mut self) -> Vec<Transfer> {
         self.begun |= !self.out.is_empty();
         std::mem::take(&mut self.out)
+    }
+
+    /// The targets whose backlog was cleared in this turn.
+    pub(crate) fn take_unblocked(&mut self) -> Vec<QueueId> {
+        self.backlogs.take_unblocked()
     }
 
     /// Whether the mover has to be told that this epoch is over.

@@ -17,7 +17,7 @@ use warren_replication::types::{Moment, Offset, Process};
 
 use super::{Leader, Log, only};
 use crate::cluster_view::ClusterView;
-use crate::step::TraceEvent;
+use crate::step::{Discard, TraceEvent};
 
 /// The reason recorded for a message that goes to no exchange.
 fn settle_reason(reason: Reason) -> SettleReason {
@@ -60,12 +60,20 @@ impl Leader {
         reason == Reason::Due || reason.is_death() && self.rules.dead_letter.is_some()
     }
 
+    /// Counts messages as discarded if they are dead. The mover counts those that are handed to it.
+    fn count_dropped(&mut self, reason: Reason, messages: u64) {
+        if let Some(why) = Discard::of(reason) {
+            self.totals.discard(why, messages);
+        }
+    }
+
     /// Drops these messages, after notices to publishers who want them.
     pub(super) fn drop_all(&mut self, mut offsets: RangeSet, reason: Reason, log: &mut Log<'_>) {
         if let Some(queue) = self.queue.as_ref().filter(|queue| queue.has_watched()) {
             let watched = queue.take_watched(&mut offsets);
             self.moves.add(reason, watched.iter().flatten());
         }
+        self.count_dropped(reason, offsets.len());
         let (ranges, reason): (Vec<_>, _) = (offsets.iter().collect(), settle_reason(reason));
         self.traces.all(ranges.iter().cloned(), &TraceEvent::Leaves(reason));
         log.propose(Proposal::SettleRanges { ranges, reason });
@@ -93,6 +101,7 @@ impl Leader {
             }
             self.moves.add(reason, offsets);
         } else if !offsets.is_empty() {
+            self.count_dropped(reason, offsets.len() as u64);
             offsets.sort_unstable();
             let offsets = offsets.into_iter().map(Offset).collect();
             log.propose(Proposal::Settle { offsets, reason: settle_reason(reason) });

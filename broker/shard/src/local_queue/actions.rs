@@ -136,9 +136,9 @@ impl LocalQueue {
     /// Passes messages that move to an exchange on to the mover.
     pub(super) fn move_on(&mut self, turn: &mut Turn<'_>) {
         let Some(leader) = self.leader_mut() else { return };
-        let moving = leader.moves.take();
+        let (epoch, unblocked, moving) = (leader.epoch, leader.moves.take_unblocked(), leader.moves.take());
+        turn.effects.transfers.extend(unblocked.into_iter().map(|target| (self.queue, Transfers::Unblocked(target))));
         if !moving.is_empty() {
-            let epoch = leader.epoch;
             turn.effects.transfers.push((self.queue, Transfers::Move(epoch, moving)));
         }
     }

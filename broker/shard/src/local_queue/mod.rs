@@ -26,7 +26,7 @@ use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Figures;
-use crate::step::{CatalogRequest, Effects, Local, QueueInfo, Transfers};
+use crate::step::{CatalogRequest, Deferral, Discard, Effects, Local, QueueInfo, Transfers};
 use crate::stream::Stream;
 pub(crate) use idle::Concern;
 use leading::Leading;
@@ -479,6 +479,20 @@ impl LocalQueue {
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.transferred(offsets, &mut log);
+        }
+    }
+
+    /// The mover could not complete these transfers.
+    pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>) {
+        if let Some(leader) = self.leader_mut().filter(|leader| leader.epoch == epoch) {
+            deferrals.into_iter().for_each(|deferral| leader.moves.defer(deferral));
+        }
+    }
+
+    /// Counts messages that the mover has dropped.
+    pub(crate) fn discarded(&mut self, why: Discard, messages: u64) {
+        if let Some(leader) = self.leader_mut() {
+            leader.totals.discard(why, messages);
         }
     }
 

@@ -27,7 +27,7 @@ use crate::cluster_view::ClusterView;
 use crate::leader::{Departed, Log, Origins, with_origins};
 use crate::outbox::Outboxes;
 use crate::settings::Settings;
-use crate::step::Totals;
+use crate::step::{Discard, Totals};
 use crate::{dedup_keys, standby};
 use fetching::Fetching;
 use pages::Pages;
@@ -328,6 +328,8 @@ impl Stream {
         let from = from.max(self.kept_from);
         if from < keep {
             self.kept_from = keep;
+            let (live, why) = (log.queue_state().live(), if too_large { Discard::MaxLength } else { Discard::Expired });
+            self.totals.discard(why, live.len_below(keep) - live.len_below(from));
             let reason = if too_large { SettleReason::Dropped } else { SettleReason::Expired };
             log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), reason });
         }
