@@ -13,6 +13,8 @@ const VALUES: u32 = 1_000_000;
 /// By default, for how long (ms): a hundred years. If there are too many values, the oldest are
 /// forgotten first.
 const FOREVER: u64 = 100 * 365 * 86_400_000;
+/// RabbitMQ 4's default delivery limit. Where RabbitMQ drops the message, Warren moves it to the back.
+const RETURNS_IN_PLACE: u32 = 20;
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
@@ -78,6 +80,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         single_active: flag("x-single-active-consumer"),
         shared: quorum,
         delivery_limit,
+        max_returns_in_place: (quorum && delivery_limit.is_none()).then_some(RETURNS_IN_PLACE),
         counted: quorum || delivery_limit.is_some(),
         deduplicate: flag("x-message-deduplication").then(|| Deduplicate {
             window: number("x-cache-ttl").unwrap_or(FOREVER),
@@ -124,6 +127,8 @@ mod tests {
             of_arguments(&quorum),
             Rules { shared: true, delivery_limit: Some(3), counted: true, ..Rules::default() }
         );
+        let unlimited = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
+        assert_eq!(of_arguments(&unlimited).max_returns_in_place, Some(20));
         let stream = Arguments::from([
             ("x-queue-type".to_owned(), Value::text("stream")),
             ("x-max-age".to_owned(), Value::text("1m")),

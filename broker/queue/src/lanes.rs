@@ -8,10 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use warren_ranges::RangeSet;
 
+use crate::requeued::Requeued;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lanes {
     /// One lane for each priority; at least one.
     lanes: Vec<RangeSet>,
+    /// Messages of the lowest lane that were moved to its back. They are not in `lanes`.
+    requeued: Option<Box<Requeued>>,
     len: u64,
     bodies: Option<Bodies>,
 }
@@ -35,7 +39,7 @@ impl Bodies {
 
 impl Default for Lanes {
     fn default() -> Self {
-        Self { lanes: vec![RangeSet::default()], len: 0, bodies: None }
+        Self { lanes: vec![RangeSet::default()], requeued: None, len: 0, bodies: None }
     }
 }
 
@@ -92,30 +96,53 @@ impl Lanes {
     }
 
     pub(crate) fn len_below(&self, offset: u64) -> u64 {
-        self.lanes.iter().map(|lane| lane.len_below(offset)).sum()
+        let requeued = self.requeued_from(0).take_while(|requeued| *requeued < offset).count() as u64;
+        self.lanes.iter().map(|lane| lane.len_below(offset)).sum::<u64>() + requeued
+    }
+
+    fn requeued_from(&self, offset: u64) -> impl Iterator<Item = u64> {
+        self.requeued.iter().flat_map(move |requeued| requeued.offsets_from(offset))
+    }
+
+    /// The first message that was moved to the back, if it is the next in order of delivery.
+    fn requeued_head(&self) -> Option<u64> {
+        let requeued = self.requeued.as_ref()?;
+        let (lowest, higher) = self.lanes.split_first()?;
+        requeued.before(lowest.first()).filter(|_| higher.iter().all(RangeSet::is_empty))
+    }
+
+    /// Moves a ready message of the lowest lane behind all messages below the offset `next`.
+    pub(crate) fn move_to_back(&mut self, offset: u64, next: u64) {
+        if self.lanes[0].remove_one(offset) {
+            self.requeued.get_or_insert_default().push(offset, next);
+        }
     }
 
     /// The next message in order of delivery.
     pub(crate) fn head(&self) -> Option<u64> {
-        self.lanes.iter().rev().find_map(RangeSet::first)
+        self.requeued_head().or_else(|| self.lanes.iter().rev().find_map(RangeSet::first))
     }
 
     /// The lowest offset.
     pub(crate) fn first(&self) -> Option<u64> {
-        self.lanes.iter().filter_map(RangeSet::first).min()
+        self.lanes.iter().filter_map(RangeSet::first).chain(self.requeued_from(0).next()).min()
     }
 
     /// The lowest offset from this one on.
     pub(crate) fn first_from(&self, offset: u64) -> Option<u64> {
-        self.lanes.iter().filter_map(|lane| lane.first_from(offset)).min()
+        self.lanes.iter().filter_map(|lane| lane.first_from(offset)).chain(self.requeued_from(offset).next()).min()
     }
 
     pub(crate) fn contains(&self, offset: u64) -> bool {
         self.lanes.iter().any(|lane| lane.contains(offset))
+            || self.requeued.as_ref().is_some_and(|requeued| requeued.contains(offset))
     }
 
     /// Removes the next message, and returns it with its lane.
     pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {
+        if let Some(offset) = self.requeued_head() {
+            return self.remove(offset).map(|lane| (offset, lane));
+        }
         let (priority, lane) = self.lanes.iter_mut().enumerate().rev().find(|(_, lane)| !lane.is_empty())?;
         let offset = lane.pop_first()?;
         self.left(offset);
@@ -142,7 +169,8 @@ impl Lanes {
 
     /// Removes one message. Returns its lane if it was ready.
     pub(crate) fn remove(&mut self, offset: u64) -> Option<u8> {
-        let lane = self.lanes.iter_mut().position(|lane| lane.remove_one(offset))?;
+        let lane = self.lanes.iter_mut().position(|lane| lane.remove_one(offset));
+        let lane = lane.or_else(|| self.requeued.as_mut()?.remove(offset).then_some(0))?;
         self.left(offset);
         Some(lane as u8)
     }
@@ -162,6 +190,8 @@ impl Lanes {
                 all.insert(range);
             }
         }
+        self.requeued_from(0).for_each(|offset| _ = all.insert_one(offset));
+        self.requeued = None;
         self.len = 0;
         if let Some(bodies) = &mut self.bodies {
             bodies.ready = 0;

@@ -13,6 +13,7 @@ mod consumers;
 mod lanes;
 mod line;
 mod queue;
+mod requeued;
 mod retry;
 mod rules;
 pub mod stream;

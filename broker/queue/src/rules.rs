@@ -34,6 +34,9 @@ pub struct Rules {
     pub shared: bool,
     /// `x-delivery-limit`: a message that was returned more often is dead-lettered or dropped.
     pub delivery_limit: Option<u32>,
+    /// A message that was returned more often than this goes to the back of the queue, so that it
+    /// cannot block the others. Set for quorum queues without a delivery limit.
+    pub max_returns_in_place: Option<u32>,
     /// `x-delayed-retry-…`: messages that a client returns rest before they are delivered again.
     pub retry: Option<Retry>,
     /// Consumers are told how often a message was delivered before (`x-delivery-count`). Set for

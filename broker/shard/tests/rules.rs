@@ -535,6 +535,29 @@ fn a_message_that_comes_back_too_often_is_dead() {
 }
 
 #[test]
+fn a_message_that_is_always_returned_lets_the_others_pass_and_stays() {
+    let mut node = Node::new(Rules { max_returns_in_place: Some(2), ..Rules::default() });
+    let get_and_return = |node: &mut Node, expected: &str| {
+        let (offset, body) = node.get().unwrap();
+        assert_eq!(body, expected);
+        node.say(Local::Return(vec![offset]));
+    };
+    node.publish_all(&["poison", "a", "b"]);
+    (0..3).for_each(|_| get_and_return(&mut node, "poison"));
+    node.publish_all(&["c"]);
+    assert_eq!((node.ready(), node.body(), node.body()), (4, "a".into(), "b".into()));
+    get_and_return(&mut node, "poison");
+    // A new leader knows the count, so the next return moves the message again.
+    node.elect();
+    get_and_return(&mut node, "poison");
+    assert_eq!(node.body(), "c");
+    get_and_return(&mut node, "poison");
+    let heard = node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
+    assert!(heard.iter().any(|event| matches!(event, ToChannel::Purged { messages: 1, .. })), "{heard:?}");
+    assert_eq!((node.ready(), node.body()), (0, "-".into()));
+}
+
+#[test]
 fn the_delayed_move_on_when_they_are_due() {
     let mut node = Node::new(Rules { kind: Kind::Delayed, ..Rules::default() });
     node.publish("later", &delayed(500));

@@ -87,6 +87,11 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         excess
     }
 
+    /// Moves a ready message without priority behind all messages that are in the queue now.
+    pub fn move_to_back(&mut self, offset: u64) {
+        self.ready.move_to_back(offset, self.next);
+    }
+
     /// Bytes of the bodies of ready messages, if a rule limits them; otherwise 0.
     #[must_use]
     pub fn body_bytes(&self) -> u64 {

@@ -398,6 +398,9 @@ impl Leader {
                 self.outboxes.to(key.process).returned.push(offset);
             }
             self.retries.returned(queue, &self.rules, (offset, count), cluster.wall.max(queue_state.time()));
+            if self.rules.max_returns_in_place.is_some_and(|max| count > max) {
+                queue.move_to_back(offset.0);
+            }
         }
         for offset in reserved.into_iter().flat_map(|(_, offsets)| offsets) {
             queue.reserved(offset);

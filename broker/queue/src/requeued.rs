@@ -1,0 +1,44 @@
+//! Ready messages that were moved to the back of the queue. Each is delivered after all messages that
+//! were in the queue when it was moved, and before those published later.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A position at the back: the queue's next offset at the time of the move, and the number of the move.
+type Position = (u64, u64);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Requeued {
+    order: BTreeMap<Position, u64>,
+    positions: BTreeMap<u64, Position>,
+    moves: u64,
+}
+
+impl Requeued {
+    /// Places a message behind all messages below the offset `next`.
+    pub(crate) fn push(&mut self, offset: u64, next: u64) {
+        self.moves += 1;
+        self.order.insert((next, self.moves), offset);
+        self.positions.insert(offset, (next, self.moves));
+    }
+
+    /// The first message, if its turn comes before that of `other`, a message in its original place.
+    pub(crate) fn before(&self, other: Option<u64>) -> Option<u64> {
+        let ((next, _), offset) = self.order.first_key_value()?;
+        other.is_none_or(|other| other >= *next).then_some(*offset)
+    }
+
+    pub(crate) fn remove(&mut self, offset: u64) -> bool {
+        self.positions.remove(&offset).and_then(|position| self.order.remove(&position)).is_some()
+    }
+
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.positions.contains_key(&offset)
+    }
+
+    /// The offsets from this one on, ascending.
+    pub(crate) fn offsets_from(&self, offset: u64) -> impl Iterator<Item = u64> {
+        self.positions.range(offset..).map(|(offset, _)| *offset)
+    }
+}
