@@ -86,6 +86,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
             window: number("x-cache-ttl").unwrap_or(FOREVER),
             values: number("x-cache-size").and_then(|n| u32::try_from(n).ok()).unwrap_or(VALUES),
         }),
+        releases_keys: flag("x-message-deduplication") && number("x-cache-ttl").is_none(),
         once: Vec::new(),
         traced: false,
         standby: false,
@@ -129,6 +130,10 @@ mod tests {
         );
         let unlimited = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
         assert_eq!(of_arguments(&unlimited).max_returns_in_place, Some(20));
+        let mut deduplicating = Arguments::from([("x-message-deduplication".to_owned(), Value::Bool(true))]);
+        assert!(of_arguments(&deduplicating).releases_keys);
+        deduplicating.insert("x-cache-ttl".to_owned(), Value::I32(5));
+        assert!(!of_arguments(&deduplicating).releases_keys);
         let stream = Arguments::from([
             ("x-queue-type".to_owned(), Value::text("stream")),
             ("x-max-age".to_owned(), Value::text("1m")),

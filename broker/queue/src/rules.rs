@@ -45,6 +45,9 @@ pub struct Rules {
     /// `x-message-deduplication`: a message is not taken if the value of its
     /// `x-deduplication-header` is that of an earlier one.
     pub deduplicate: Option<Deduplicate>,
+    /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no
+    /// `x-cache-ttl`.
+    pub releases_keys: bool,
     /// For a waiting room: publishes with the header `x-scheduled` change messages that wait there.
     /// All nodes have to know how.
     pub reschedules: bool,

@@ -23,7 +23,13 @@ pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Term
     terms.most_keys = exchanges.into_values().chain(own).fold(0, u32::saturating_add);
 }
 
-/// A message's keys, and for how many milliseconds each keeps out others with the same key.
+/// The message's key for the queue itself, if the queue de-duplicates.
+pub(crate) fn own(rules: &Rules, message: &Message) -> Option<Key> {
+    rules.deduplicate.and_then(|_| keys(rules, message).first().map(|(key, _)| *key))
+}
+
+/// A message's keys, and for how many milliseconds each keeps out others with the same key. The
+/// queue's own key comes first.
 fn keys(rules: &Rules, message: &Message) -> Vec<(Key, u64)> {
     let mut through = rules.once.iter().filter(|once| once.exchange == message.exchange).peekable();
     if rules.deduplicate.is_none() && through.peek().is_none() {

@@ -41,7 +41,7 @@ pub struct Settings {
     /// The size of the read from which a new leader estimates the size of a message, in bytes.
     pub sample_bytes: usize,
     /// Bytes of messages about a later epoch that a queue keeps until the applied catalog shows
-    /// that epoch.
+    /// that epoch. The same limit applies to publishes that wait for a new leader's deduplication keys.
     pub early_bytes: usize,
     /// How many recently ended sessions are reported to a new leader.
     pub ended_sessions: usize,

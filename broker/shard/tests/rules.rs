@@ -92,6 +92,12 @@ impl Node {
     }
 
     fn catalog(&mut self) {
+        self.assign();
+        self.settle_down();
+    }
+
+    /// Applies the catalog's entry, without waiting for the disk.
+    fn assign(&mut self) {
         self.version += 1;
         let assignment = Arc::new(Assignment {
             epoch: Epoch(self.epoch),
@@ -112,7 +118,6 @@ impl Node {
             auto_delete: false,
             rules,
         })]);
-        self.settle_down();
     }
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
@@ -686,6 +691,51 @@ fn a_value_seen_before_is_confirmed_and_not_taken() {
     node.pass(1_000);
     node.publish("g", &keyed("1"));
     assert_eq!(node.ready(), 4);
+}
+
+fn releasing_keys() -> Node {
+    let deduplicate = Some(Deduplicate { window: u64::MAX / 2, values: 100 });
+    Node::dead_lettering(Rules { deduplicate, releases_keys: true, ..Rules::default() })
+}
+
+#[test]
+fn a_key_is_released_however_its_message_leaves() {
+    let mut node = releasing_keys();
+    // A dead letter releases its key before it has arrived.
+    node.mover = false;
+    let ways: [fn(Offset) -> Vec<Local>; 3] = [
+        |offset| vec![Local::Settle(vec![offset], SettleReason::Acked)],
+        |offset| vec![Local::Settle(vec![offset], SettleReason::Rejected)],
+        |offset| vec![Local::Return(vec![offset]), Local::Purge { connection: 1, channel: 1, request: 0 }],
+    ];
+    for leave in ways {
+        node.publish("first", &keyed("1"));
+        node.publish("twin of a ready message", &keyed("1"));
+        let (offset, body) = node.get().unwrap();
+        node.publish("twin of an unacknowledged message", &keyed("1"));
+        assert_eq!((body, node.ready()), ("first".into(), 0));
+        leave(offset).into_iter().for_each(|local| drop(node.say(local)));
+    }
+    node.publish("last", &keyed("1"));
+    assert_eq!(node.body(), "last");
+}
+
+#[test]
+fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
+    let mut node = releasing_keys();
+    node.publish("gone", &keyed("1"));
+    node.publish("queued", &keyed("2"));
+    let gone = node.get().unwrap().0;
+    node.say(Local::Settle(vec![gone], SettleReason::Acked));
+    node.pass(100);
+    // The new leader gets the publishes before it has read its log.
+    node.epoch += 1;
+    node.assign();
+    let session = Session { process: ME, connection: 2, channel: 1, opened: 0 };
+    let message = |body: &'static str, key| Message { body: body.into(), properties: keyed(key), ..Message::default() };
+    let messages = vec![(1, message("again", "1")), (2, message("twin", "2")), (3, message("twin", "1"))];
+    assert!(!refused(&node.say(Local::Publish { session, messages })));
+    assert_eq!((node.body(), node.body(), node.body()), ("queued".into(), "again".into(), "-".into()));
 }
 
 /// Values of a de-duplicating exchange are compared in the queues behind it.

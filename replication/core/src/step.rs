@@ -132,6 +132,8 @@ pub struct Terms {
     /// For each message its de-duplication keys, and for how long (ms) each keeps out others with
     /// the same key. Empty without de-duplication.
     pub keys: Vec<Vec<(Key, u64)>>,
+    /// Keys whose committed records no longer count, because their messages have left the queue.
+    pub released: BTreeSet<Key>,
     /// The maximum number of keys that the queue remembers.
     pub most_keys: u32,
     /// For each message that a link brings, where it comes from. If a message from there was taken

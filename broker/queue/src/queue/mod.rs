@@ -536,6 +536,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             || self.resting.contains(offset)
     }
 
+    /// Whether this message is on its way out of the queue: acknowledged, purged or dead.
+    #[must_use]
+    pub fn is_leaving(&self, offset: u64) -> bool {
+        self.leaving.contains(offset) || self.holds.get(&offset).is_some_and(|hold| hold.stage == Stage::Settling)
+    }
+
     /// How much is in the queue.
     #[must_use]
     pub fn counts(&self) -> Counts {

@@ -77,6 +77,7 @@ impl Leader {
         }
         if knows {
             dedup_keys::terms(&self.rules, messages, &mut terms);
+            self.release_keys(&mut terms, log);
         }
         Some(Box::new(terms))
     }

@@ -1,5 +1,5 @@
-//! What the rules of a queue need to know about its messages: priority, due time and body size. It
-//! is read from each entry when that commits. For inherited messages, and for entries that are no
+//! What the rules of a queue need to know about its messages: priority, due time, body size and
+//! deduplication key. It is read from each entry when that commits. For inherited messages, and for entries that are no
 //! longer in memory, it is learned by reading the log in order. Messages become ready in order, so
 //! those behind an unread one wait for it.
 //!
@@ -18,6 +18,7 @@ use warren_replication::message::Message;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 
+use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
 use crate::seek::{Seek, Wanted};
 use crate::{delay, notify};
@@ -32,11 +33,16 @@ pub(super) struct Intake {
     pub(super) seek: Seek,
     /// What waits in a waiting room; empty in other queues.
     pub(super) schedule: Schedule,
+    pub(super) keys: QueuedKeys,
 }
 
 /// Whether these rules need to examine every message.
 fn asks(rules: &Rules) -> bool {
-    rules.max_priority > 0 || rules.message_ttl.is_some() || rules.max_bytes.is_some() || rules.kind == Kind::Delayed
+    rules.max_priority > 0
+        || rules.message_ttl.is_some()
+        || rules.max_bytes.is_some()
+        || rules.releases_keys
+        || rules.kind == Kind::Delayed
 }
 
 /// The rules that decide what is learned about each message. If these stay the same, no message has
@@ -47,7 +53,14 @@ fn asked(rules: &Rules) -> (Option<u64>, bool) {
 
 impl Intake {
     pub(super) fn new(rules: Arc<Rules>) -> Self {
-        Self { rules, todo: RangeSet::default(), inherited: 0, seek: Seek::default(), schedule: Schedule::default() }
+        Self {
+            rules,
+            todo: RangeSet::default(),
+            inherited: 0,
+            seek: Seek::default(),
+            schedule: Schedule::default(),
+            keys: QueuedKeys::default(),
+        }
     }
 
     /// The rules have changed. Existing messages are examined again if the new rules need to know
@@ -111,6 +124,7 @@ impl Intake {
             _ if !self.todo.is_empty() => self.todo.insert(offsets),
             _ if !expiring && !asks(&self.rules) => queue.published(first, weights),
             Some(entry) => each(entry, |time, offset, message| {
+                self.keys.insert(&self.rules, offset, message);
                 arrive(&self.rules, &mut self.schedule, queue, (time, offset, message))
             }),
             None => self.todo.insert(offsets),
@@ -123,6 +137,9 @@ impl Intake {
             self.todo.remove_one(offset);
         }
         self.schedule.settled(offset);
+        if self.rules.releases_keys {
+            self.keys.remove(offset);
+        }
     }
 
     /// The part of the log to read next, if any.
@@ -144,6 +161,7 @@ impl Intake {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
                 if todo.remove_one(offset) {
+                    self.keys.insert(rules, offset, message);
                     arrive(rules, schedule, queue, (time, offset, message));
                 }
             });

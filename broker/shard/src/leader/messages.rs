@@ -21,6 +21,7 @@ impl Leader {
     /// Handles a message that an entry node has sent to this epoch's leader.
     pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         let Some(message) = self.hold_orders(message) else { return };
+        let Some(message) = self.hold_for_keys(from, message, cluster.settings.early_bytes) else { return };
         match message {
             // The entry node repeats the publish, or nacks it once the queue is gone.
             ToLeader::Publish { .. } if self.is_closed() => {}

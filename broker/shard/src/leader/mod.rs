@@ -4,6 +4,7 @@
 //! - `messages` handles what entry nodes say, at once or when it is allowed
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
 //! - `origins` recognizes publishes that come again over another connection
+//! - `queued_keys` releases deduplication keys when their messages leave
 //! - `supply` keeps the next bodies ready, `moves` lists what moves to other queues
 //! - `backlogs` retries the moves that a target queue has refused or that have no route
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
@@ -22,6 +23,7 @@ mod moves;
 mod orders;
 mod origins;
 mod questions;
+mod queued_keys;
 mod reserving;
 mod retry;
 mod ruling;
@@ -62,6 +64,7 @@ use moves::Moves;
 use orders::Orders;
 pub(crate) use origins::{Origins, with_origins};
 use questions::Questions;
+use queued_keys::HeldPublishes;
 use reserving::number;
 use retry::Retries;
 use supply::Supply;
@@ -84,6 +87,7 @@ pub(crate) struct Leader {
     queue: Option<Queue<ConsumerKey>>,
     intake: Intake,
     gate: Gate,
+    held_publishes: HeldPublishes,
     pub(crate) supply: Supply,
     pub(crate) moves: Moves,
     /// Messages below this offset may have been delivered before they came back from a backup.
@@ -148,6 +152,7 @@ impl Leader {
             released: false,
             queue: None,
             gate: Gate::default(),
+            held_publishes: HeldPublishes::default(),
             supply: Supply::default(),
             moves: Moves::default(),
             restored: 0,
@@ -476,6 +481,7 @@ impl Leader {
         self.departed.end_sessions(log, cluster);
         self.origins.end_silent(log, cluster.settings);
         self.supply.settle_bodiless(log);
+        self.resume_publishes(log, cluster);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {
             queue.open();

@@ -75,8 +75,9 @@ impl Leader {
                     let keys = keys.map(std::mem::take).unwrap_or_default();
                     // Messages that come back from a backup were all in the queue, whatever their keys.
                     let known = |(key, _): &(_, u64)| {
-                        !session.restores()
-                            && (state.queue_state.keys().holds(*key, time) || self.keys.holds(*key, time))
+                        let is_released = terms.as_ref().is_some_and(|terms| terms.released.contains(key));
+                        let is_committed = !is_released && state.queue_state.keys().holds(*key, time);
+                        !session.restores() && (is_committed || self.keys.holds(*key, time))
                     };
                     let origin = terms.as_ref().and_then(|terms| terms.origins.get(nth).copied().flatten());
                     let arrived = origin.is_some_and(|origin| has_arrived(&origin, &mut self.appended));
