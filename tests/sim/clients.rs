@@ -209,6 +209,7 @@ impl Client {
                             priority: rng.below(2) as i32,
                             reading: None,
                             site: None,
+                            standing: Default::default(),
                         };
                         wants.push((queue, Local::Consume { spec, cancel_on_failover: consumer.cancel_on_failover }));
                     }

@@ -106,6 +106,7 @@ impl Link {
                 priority: 0,
                 reading: None,
                 site: Some(Bytes::from_static(self.site.as_bytes())),
+                standing: Default::default(),
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
         }

@@ -66,6 +66,7 @@ impl Reader {
                 priority: 0,
                 reading: Some(Reading { from: self.from, unacked: 0 }),
                 site: None,
+                standing: Default::default(),
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
             return wants;

@@ -72,6 +72,8 @@ struct Consumer {
     ticket: Option<u64>,
     /// Its position in the order of attaching.
     order: u64,
+    /// When it became the single active consumer, on the same scale as `order`; 0 if it has not.
+    activated: u64,
 }
 
 /// A site's links.
@@ -216,9 +218,9 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.leave_rotation(slot);
         let order = self.next_order;
         let Some(holder) = self.slots.get_mut(slot as usize).and_then(Option::as_mut) else { return Ok(()) };
-        let (order, new) = match &holder.consumer {
-            Some(consumer) => (consumer.order, false),
-            None => (order, true),
+        let (order, activated, new) = match &holder.consumer {
+            Some(consumer) => (consumer.order, consumer.activated, false),
+            None => (order, 0, true),
         };
         if let Some(before) = &holder.consumer {
             self.heirs.remove(&(Reverse(before.options.priority), order, slot));
@@ -233,6 +235,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             suspended: false,
             ticket: None,
             order,
+            activated,
         });
         if new {
             *self.number(options.site) += 1;
@@ -319,12 +322,41 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     /// one that was attached first.
     pub(crate) fn succeed_active(&mut self) {
         if self.single && self.active.is_none() {
-            self.active = self.heirs.first().map(|(.., slot)| *slot);
+            self.activate(self.heirs.first().map(|(.., slot)| *slot));
         }
     }
 
-    /// The same at the beginning of an epoch. A consumer that holds messages of the queue comes
-    /// first, as it was the active one before.
+    fn activate(&mut self, slot: Option<u32>) {
+        self.active = slot;
+        self.next_order += 1;
+        let now = self.next_order;
+        if let Some(consumer) = slot.and_then(|slot| self.get_mut(slot)?.consumer.as_mut()) {
+            consumer.activated = now;
+        }
+    }
+
+    pub(crate) fn number_from(&mut self, first: u64) {
+        self.next_order = self.next_order.max(first);
+    }
+
+    pub(crate) fn standing(&self, key: &K) -> Option<(u64, u64)> {
+        let consumer = self.get(*self.by_key.get(key)?)?.consumer.as_ref()?;
+        Some((consumer.order, consumer.activated))
+    }
+
+    /// Gives a consumer the position in the order of attaching, and the activation, that it had before.
+    pub(crate) fn restore_standing(&mut self, key: &K, (order, activated): (u64, u64)) {
+        let Some(&slot) = self.by_key.get(key) else { return };
+        let Some(consumer) = self.get_mut(slot).and_then(|holder| holder.consumer.as_mut()) else { return };
+        consumer.activated = consumer.activated.max(activated);
+        let (priority, before) = (Reverse(consumer.options.priority), std::mem::replace(&mut consumer.order, order));
+        if self.heirs.remove(&(priority, before, slot)) {
+            self.heirs.insert((priority, order, slot));
+        }
+    }
+
+    /// The same at the beginning of an epoch. The consumer that was active before comes first: the
+    /// one that holds messages of the queue, or else the one that was activated last.
     pub(crate) fn choose_active(&mut self) {
         if !self.single || self.active.is_some() {
             return;
@@ -332,9 +364,10 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let candidates = self.slots.iter().zip(0u32..).filter_map(|(holder, slot)| {
             let holder = holder.as_ref()?;
             let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.site.is_none())?;
-            Some((holder.named == 0, Reverse(consumer.options.priority), consumer.order, slot))
+            let was_active = (holder.named == 0, Reverse(consumer.activated));
+            Some((was_active, Reverse(consumer.options.priority), consumer.order, slot))
         });
-        self.active = candidates.min().map(|(.., slot)| slot);
+        self.activate(candidates.min().map(|(.., slot)| slot));
     }
 
     /// Stops deliveries to a consumer until it is attached again.

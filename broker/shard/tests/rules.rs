@@ -169,8 +169,12 @@ impl Node {
 
     /// Attaches a consumer without a prefetch limit.
     fn consume(&mut self) -> ConsumerKey {
+        self.consume_with(|_| {})
+    }
+
+    fn consume_with(&mut self, change: impl FnOnce(&mut ConsumerSpec)) -> ConsumerKey {
         let key = self.key();
-        let spec = ConsumerSpec {
+        let mut spec = ConsumerSpec {
             key,
             tag: Bytes::new(),
             prefetch: 0,
@@ -179,7 +183,9 @@ impl Node {
             priority: 0,
             reading: None,
             site: None,
+            standing: Default::default(),
         };
+        change(&mut spec);
         self.say(Local::Consume { spec, cancel_on_failover: false });
         key
     }
@@ -394,6 +400,7 @@ fn what_lives_for_no_time_reaches_only_those_who_wait() {
         priority: 0,
         reading: None,
         site: None,
+        standing: Default::default(),
     };
     node.say(Local::Consume { spec, cancel_on_failover: false });
     let heard = node.publish("somebody's", &plain());
@@ -633,6 +640,30 @@ fn only_one_consumer_is_active_and_the_next_takes_over() {
     assert_eq!(to(&mut node), [specs[0].number], "whoever has messages stays the one");
     node.say(Local::Cancel(specs[0]));
     assert_eq!(to(&mut node), [specs[1].number]);
+}
+
+/// The numbers of the consumers that get a new message, which they acknowledge.
+fn served(node: &mut Node) -> Vec<u64> {
+    let heard = node.publish("m", &plain());
+    let acknowledge = |event| {
+        let ToChannel::Deliver { consumer, offset, .. } = event else { return None };
+        node.say(Local::Settle(vec![offset], SettleReason::Acked));
+        Some(consumer)
+    };
+    heard.into_iter().filter_map(acknowledge).collect()
+}
+
+#[test]
+fn an_idle_active_consumer_stays_active_under_every_new_leader() {
+    let mut node = Node::new(Rules { single_active: true, ..Rules::default() });
+    let (first, second, preferred) = (node.consume(), node.consume(), node.consume_with(|spec| spec.priority = 5));
+    for next in [first, preferred, second] {
+        node.elect();
+        node.pass(3_000);
+        node.elect();
+        assert_eq!(served(&mut node), [next.number]);
+        node.say(Local::Cancel(next));
+    }
 }
 
 fn refused(heard: &[ToChannel]) -> bool {

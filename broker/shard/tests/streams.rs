@@ -157,6 +157,7 @@ impl Node {
             priority: 0,
             reading: Some(Reading { from, unacked: 0 }),
             site: None,
+            standing: Default::default(),
         };
         self.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
@@ -287,6 +288,7 @@ fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
         priority: 0,
         reading: Some(Reading { from: ReadFrom::First, unacked: 0 }),
         site: None,
+        standing: Default::default(),
     };
     node.turns(vec![
         Input::Persisted(effects.ticket),

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, ToEntry,
-    ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Standing,
+    ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -316,6 +316,12 @@ fn encode_to_entry(message: ToEntry) -> Kind {
         ToEntry::Consuming { consumer, outcome } => Kind::Consuming(wire::Consuming {
             consumer: Some(key_out(consumer)),
             attached: outcome == ConsumeOutcome::Attached,
+            standing: None,
+        }),
+        ToEntry::Standing { consumer, standing } => Kind::Consuming(wire::Consuming {
+            consumer: Some(key_out(consumer)),
+            attached: true,
+            standing: Some(standing_out(standing)),
         }),
         ToEntry::Empty { key, ready } => Kind::Empty(wire::Empty { key: Some(key_out(key)), ready }),
         ToEntry::Got { delivery, ready } => Kind::Got(wire::Got { delivery: Some(deliveries_out(&[delivery])), ready }),
@@ -352,6 +358,9 @@ fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
         Kind::Read(read) => read_in(read)?,
         Kind::Settled(table) => ToEntry::Settled { offsets: offsets_in(&table)? },
         Kind::Returned(table) => ToEntry::Returned { offsets: offsets_in(&table)? },
+        Kind::Consuming(wire::Consuming { consumer, standing: Some(standing), .. }) => {
+            ToEntry::Standing { consumer: key_in(consumer)?, standing: standing_in(standing) }
+        }
         Kind::Consuming(consuming) => ToEntry::Consuming {
             consumer: key_in(consuming.consumer)?,
             outcome: if consuming.attached { ConsumeOutcome::Attached } else { ConsumeOutcome::ExclusiveUse },
@@ -454,6 +463,7 @@ fn spec_out(spec: ConsumerSpec) -> wire::Consumer {
         priority: spec.priority,
         reading: spec.reading.map(reading_out),
         site: spec.site,
+        standing: (spec.standing != Standing::default()).then(|| standing_out(spec.standing)),
     }
 }
 
@@ -467,7 +477,16 @@ fn spec_in(spec: wire::Consumer) -> Result<ConsumerSpec, MessageError> {
         priority: spec.priority,
         reading: spec.reading.map(reading_in).transpose()?,
         site: spec.site,
+        standing: spec.standing.map(standing_in).unwrap_or_default(),
     })
+}
+
+fn standing_out(Standing { attached, activated }: Standing) -> wire::Standing {
+    wire::Standing { attached, activated }
+}
+
+fn standing_in(wire::Standing { attached, activated }: wire::Standing) -> Standing {
+    Standing { attached, activated }
 }
 
 fn reading_out(reading: Reading) -> wire::Reading {

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, ToEntry,
-    ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Standing,
+    ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -69,11 +69,15 @@ fn reading() -> impl Strategy<Value = Reading> {
     (from, any::<u32>()).prop_map(|(from, unacked)| Reading { from, unacked })
 }
 
+fn standing() -> impl Strategy<Value = Standing> {
+    any::<(u64, u64)>().prop_map(|(attached, activated)| Standing { attached, activated })
+}
+
 fn spec() -> impl Strategy<Value = ConsumerSpec> {
     let flags = (any::<bool>(), any::<bool>());
-    let more = (prop::option::of(reading()), prop::option::of(bytes(10)));
+    let more = (prop::option::of(reading()), prop::option::of(bytes(10)), standing());
     (key(), bytes(10), any::<u32>(), flags, any::<i32>(), more).prop_map(
-        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site))| ConsumerSpec {
+        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site, standing))| ConsumerSpec {
             key,
             tag,
             prefetch,
@@ -82,6 +86,7 @@ fn spec() -> impl Strategy<Value = ConsumerSpec> {
             priority,
             reading,
             site,
+            standing,
         },
     )
 }
@@ -223,6 +228,7 @@ fn to_entry() -> impl Strategy<Value = ToEntry> {
             let outcome = if attached { ConsumeOutcome::Attached } else { ConsumeOutcome::ExclusiveUse };
             ToEntry::Consuming { consumer, outcome }
         }),
+        (key(), standing()).prop_map(|(consumer, standing)| ToEntry::Standing { consumer, standing }),
         (key(), any::<u64>()).prop_map(|(key, ready)| ToEntry::Empty { key, ready }),
         (delivery(), any::<u64>()).prop_map(|(delivery, ready)| ToEntry::Got { delivery, ready }),
         any::<(u64, u64)>().prop_map(|(request, messages)| ToEntry::Purged { request, messages }),

@@ -37,6 +37,18 @@ pub struct ConsumerSpec {
     /// The site that this consumer belongs to, if it is a link of another site. It gets only what
     /// is reserved for that site (§4.9).
     pub site: Option<Bytes>,
+    /// Its place among the consumers of a queue with a single active consumer.
+    pub standing: Standing,
+}
+
+/// When a consumer was attached and when it became the single active one. Leaders assign these
+/// numbers, which grow across epochs; 0 means never.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Standing {
+    /// Of waiting consumers with equal priority, the lowest becomes active first.
+    pub attached: u64,
+    /// After a change of the leader, the highest stays active.
+    pub activated: u64,
 }
 
 /// The position of a stream's consumer. The entry node keeps it up to date and tells it to every

@@ -5,7 +5,7 @@ use warren_replication::message::Message;
 use warren_replication::reserved::Reservation;
 use warren_replication::types::{Epoch, Offset, Session, Version};
 
-use crate::consumer::ConsumerKey;
+use crate::consumer::{ConsumerKey, Standing};
 
 /// The result of [`ToLeader::Close`](crate::ToLeader::Close).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -108,6 +108,13 @@ pub enum ToEntry {
         consumer: ConsumerKey,
         /// Whether it was attached.
         outcome: ConsumeOutcome,
+    },
+    /// The standing of an attached consumer, for the entry node's next claim.
+    Standing {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// Replaces [`ConsumerSpec::standing`](crate::ConsumerSpec::standing).
+        standing: Standing,
     },
     /// `basic.get` found nothing.
     Empty {

@@ -7,7 +7,7 @@ use warren_broker::arguments::from_wire;
 use warren_broker::clients::ConsumerReport;
 use warren_broker::direct;
 use warren_broker::operations::{Consuming, Granted};
-use warren_queue_messages::ConsumerSpec;
+use warren_queue_messages::{ConsumerSpec, Standing};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId, RemoteQueue};
 use warren_shard::origin;
@@ -129,6 +129,7 @@ impl Channel {
             priority,
             reading,
             site,
+            standing: Standing::default(),
         };
         self.queues.note(queue, true, |queue| ctx.has_queue(queue));
         self.tags.insert(tag.clone(), number);

@@ -237,6 +237,7 @@ impl<'a> Client<'a> {
             priority: 0,
             reading: None,
             site: None,
+            standing: Default::default(),
         };
         self.node.shards.submit(vec![(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }

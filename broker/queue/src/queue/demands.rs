@@ -126,7 +126,29 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Window;
+    use crate::{Options, Window};
+
+    #[test]
+    fn consumers_keep_their_order_whichever_node_claims_first() {
+        let leader = |epoch: u64| {
+            let mut queue: Queue<u8> = Queue::new(Window::default(), [], 0, 0);
+            queue.adopt(&Rules { single_active: true, ..Rules::default() });
+            queue.number_consumers_from(epoch << 32);
+            queue
+        };
+        let (mut old, mut new) = (leader(1), leader(2));
+        old.open();
+        (0..3).for_each(|key| assert_eq!(old.attach(key, Options::default()), Ok(())));
+        for key in (0..3).rev() {
+            assert_eq!(new.attach(key, Options::default()), Ok(()));
+            new.restore_standing(&key, old.standing(&key).unwrap_or_default());
+        }
+        new.open();
+        for key in 0..3 {
+            assert_eq!(new.sole_consumer(), Some(key));
+            new.detach(&key);
+        }
+    }
 
     #[test]
     fn long_times_of_what_has_gone_soon_take_no_memory() {

@@ -315,6 +315,26 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.sole()
     }
 
+    /// Numbers attachments and activations from here on, above those of all earlier leaders.
+    pub fn number_consumers_from(&mut self, first: u64) {
+        self.consumers.number_from(first);
+    }
+
+    /// The numbers of a consumer's attachment and of its activation as the single active consumer.
+    /// The second is 0 if it was never active.
+    #[must_use]
+    pub fn standing(&self, key: &K) -> Option<(u64, u64)> {
+        self.consumers.standing(key)
+    }
+
+    /// Restores the [`Queue::standing`] that an earlier leader gave a consumer. It is ignored if it is 0,
+    /// and once the queue is open: a late consumer has lost its place.
+    pub fn restore_standing(&mut self, key: &K, standing: (u64, u64)) {
+        if !self.open && standing.0 != 0 {
+            self.consumers.restore_standing(key, standing);
+        }
+    }
+
     /// This many deliveries to the consumer were written to its socket.
     pub fn written(&mut self, key: &K, messages: u32) {
         self.consumers.written(key, messages);

@@ -431,6 +431,11 @@ impl QueueClient {
                 }
                 replies.push((key.connection, key.channel, event));
             }
+            ToEntry::Standing { consumer, standing } => {
+                if let Some(consumer) = self.consumers.get_mut(&consumer.number) {
+                    consumer.spec.standing = standing;
+                }
+            }
             ToEntry::Empty { key, .. } => {
                 if self.got(key) {
                     self.just_empty.push(key);

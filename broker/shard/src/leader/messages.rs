@@ -119,6 +119,7 @@ impl Leader {
                 self.left_unused = false;
                 let message = ToEntry::Consuming { consumer: spec.key, outcome };
                 self.outboxes.to(from).consuming.push(message);
+                self.attached(&spec);
             }
             ToLeader::Cancel { consumer } => {
                 self.left_unused |= queue.detach(&consumer);
@@ -301,5 +302,11 @@ impl Leader {
         for held in held.iter().filter(|_| !mutation::on(Mutation::ForgetClaims)) {
             queue.claim(held.offset.0, held.consumer, held.count, queue_state.count(held.offset));
         }
+        consumers.iter().for_each(|spec| self.attached(spec));
+    }
+
+    /// Applies the parts of a consumer's description that change while it is attached.
+    fn attached(&mut self, spec: &ConsumerSpec) {
+        self.note_standing(spec);
     }
 }

@@ -10,6 +10,7 @@
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
+//! - `succession` keeps the single active consumer across a change of the leader
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
@@ -28,6 +29,7 @@ mod reserving;
 mod retry;
 mod ruling;
 mod schedule;
+mod succession;
 mod supply;
 mod tags;
 mod traces;
@@ -116,6 +118,8 @@ pub(crate) struct Leader {
     retries: Retries,
     orders: Orders,
     tags: Tags,
+    /// The activation of the single active consumer that its entry node was sent last.
+    reported_activation: u64,
     /// The other sites that share the queue. The queue knows each by its index here.
     sites: Vec<Bytes>,
     /// Whether the last consumer seems to have left for good.
@@ -169,6 +173,7 @@ impl Leader {
             retries: Retries::default(),
             orders: Orders::default(),
             tags: Tags::default(),
+            reported_activation: 0,
             sites: Vec::new(),
             left_unused: false,
             in_use: false,
@@ -441,6 +446,7 @@ impl Leader {
         let known = self.intake.inherit(queue_state);
         let mut queue = Queue::new(cluster.settings.window, known, next, maybe_delivered);
         queue.adopt(&self.rules);
+        queue.number_consumers_from(self.epoch.0 << 32);
         queue.may_have_delivered(self.restored);
         queue.set_watermark(queue_state.watermark().0);
         let reserved = queue_state.reserved().iter();
@@ -501,6 +507,7 @@ impl Leader {
             self.answer_due(auto_delete, log);
             return None;
         }
+        self.report_active();
         self.turn_away(log);
         self.wake(log, cluster);
         self.expire(self.fresh, log, cluster);

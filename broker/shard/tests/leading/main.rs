@@ -350,6 +350,7 @@ impl Node {
             priority: 0,
             reading: None,
             site: Some(Bytes::from_static(site.as_bytes())),
+            standing: Default::default(),
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }

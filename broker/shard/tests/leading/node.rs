@@ -125,6 +125,7 @@ impl Node {
             priority: 0,
             reading: None,
             site: None,
+            standing: Default::default(),
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }
@@ -172,6 +173,7 @@ impl Node {
             priority: 0,
             reading: None,
             site: None,
+            standing: Default::default(),
         };
         let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];

@@ -1,0 +1,35 @@
+//! Keeps the single active consumer, and the order of those that wait, across a change of the leader.
+//! The leader sends each consumer's [`Standing`] to its entry node, which repeats it in its claim
+//! (§6.8). Nothing of it is in the log.
+
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, Standing, ToEntry};
+
+use super::Leader;
+
+impl Leader {
+    /// Restores the standing of a consumer that was just attached, and reports the result.
+    pub(super) fn note_standing(&mut self, spec: &ConsumerSpec) {
+        let Some(queue) = self.queue.as_mut().filter(|_| self.rules.single_active) else { return };
+        queue.restore_standing(&spec.key, (spec.standing.attached, spec.standing.activated));
+        self.report_standing(spec.key);
+    }
+
+    /// Reports the standing of a consumer that has become the active one.
+    pub(super) fn report_active(&mut self) {
+        let Some(queue) = self.queue.as_ref().filter(|_| self.rules.single_active) else { return };
+        let active = queue.sole_consumer();
+        let activation = active.and_then(|key| queue.standing(&key)).map_or(0, |(_, activated)| activated);
+        if std::mem::replace(&mut self.reported_activation, activation) != activation
+            && let Some(key) = active
+        {
+            self.report_standing(key);
+        }
+    }
+
+    fn report_standing(&mut self, consumer: ConsumerKey) {
+        if let Some((attached, activated)) = self.queue.as_ref().and_then(|queue| queue.standing(&consumer)) {
+            let standing = Standing { attached, activated };
+            self.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
+        }
+    }
+}
