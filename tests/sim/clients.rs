@@ -210,6 +210,7 @@ impl Client {
                             reading: None,
                             site: None,
                             standing: Default::default(),
+                            share: None,
                         };
                         wants.push((queue, Local::Consume { spec, cancel_on_failover: consumer.cancel_on_failover }));
                     }

@@ -107,6 +107,7 @@ impl Link {
                 reading: None,
                 site: Some(Bytes::from_static(self.site.as_bytes())),
                 standing: Default::default(),
+                share: None,
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
         }

@@ -67,6 +67,7 @@ impl Reader {
                 reading: Some(Reading { from: self.from, unacked: 0 }),
                 site: None,
                 standing: Default::default(),
+                share: None,
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
             return wants;

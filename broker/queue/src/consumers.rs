@@ -74,6 +74,22 @@ struct Consumer {
     order: u64,
     /// When it became the single active consumer, on the same scale as `order`; 0 if it has not.
     activated: u64,
+    /// Its part of a channel-wide prefetch.
+    share: Option<u32>,
+}
+
+impl Consumer {
+    /// How many unacknowledged messages it may hold.
+    fn limit(&self) -> u32 {
+        let Options { no_ack, prefetch, .. } = self.options;
+        let prefetch = if no_ack || prefetch == 0 { u32::MAX } else { prefetch };
+        self.share.map_or(prefetch, |share| share.min(prefetch))
+    }
+
+    /// Whether it counts as waiting for messages although its channel has given it no share.
+    fn awaits_share(&self) -> bool {
+        self.share == Some(0) && self.options.priority >= 0 && self.options.site.is_none()
+    }
 }
 
 /// A site's links.
@@ -96,6 +112,8 @@ pub(crate) struct Consumers<K> {
     /// The links of each site.
     links: Vec<Links>,
     attached: u32,
+    /// The number of consumers for which [`Consumer::awaits_share`] is true.
+    awaiting_shares: u32,
     exclusive: Option<u32>,
     /// Requests for exclusive use are ignored ([`Rules::shared`]).
     shared: bool,
@@ -118,6 +136,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             next_ticket: 0,
             links: Vec::new(),
             attached: 0,
+            awaiting_shares: 0,
             exclusive: None,
             shared: false,
             single: false,
@@ -131,9 +150,9 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.attached
     }
 
-    /// Whether a consumer of this priority or a higher one has room.
-    pub(crate) fn has_room_from(&self, priority: i32) -> bool {
-        self.rotation.range(..=Reverse(priority)).any(|(_, slots)| !slots.is_empty())
+    /// Whether a consumer without a negative priority has room, or would ask its channel for a share.
+    pub(crate) fn is_wanting(&self) -> bool {
+        self.awaiting_shares > 0 || self.rotation.range(..=Reverse(0)).any(|(_, slots)| !slots.is_empty())
     }
 
     pub(crate) fn sole(&self) -> Option<K> {
@@ -224,6 +243,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         };
         if let Some(before) = &holder.consumer {
             self.heirs.remove(&(Reverse(before.options.priority), order, slot));
+            self.awaiting_shares -= u32::from(before.awaits_share());
         }
         if options.site.is_none() {
             self.heirs.insert((Reverse(options.priority), order, slot));
@@ -236,6 +256,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             ticket: None,
             order,
             activated,
+            share: None,
         });
         if new {
             *self.number(options.site) += 1;
@@ -260,6 +281,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let Some(holder) = self.get_mut(slot) else { return false };
         let Some(consumer) = holder.consumer.take() else { return false };
         let site = consumer.options.site;
+        self.awaiting_shares -= u32::from(consumer.awaits_share());
         self.heirs.remove(&(Reverse(consumer.options.priority), consumer.order, slot));
         *self.number(site) -= 1;
         if self.exclusive == Some(slot) {
@@ -306,9 +328,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             let holder = self.get(slot)?;
             let consumer = holder.consumer.as_ref()?;
             let window = self.window.messages - consumer.unwritten.len().min(self.window.messages);
-            let prefetch = consumer.options.prefetch;
-            let prefetch = if prefetch == 0 { usize::MAX } else { prefetch.saturating_sub(holder.held) as usize };
-            Some(window.min(prefetch) as u64)
+            Some(window.min(consumer.limit().saturating_sub(holder.held) as usize) as u64)
         };
         links.line.standing(|place| stands(&self.slots, place)).filter_map(room).sum()
     }
@@ -370,6 +390,20 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.activate(candidates.min().map(|(.., slot)| slot));
     }
 
+    pub(crate) fn set_share(&mut self, key: &K, share: Option<u32>) {
+        let Some(&slot) = self.by_key.get(key) else { return };
+        let Some(Holder { held, consumer: Some(consumer), .. }) = self.get_mut(slot) else { return };
+        let awaited = consumer.awaits_share();
+        consumer.share = share;
+        let (awaits, is_full) = (consumer.awaits_share(), *held >= consumer.limit());
+        self.awaiting_shares = self.awaiting_shares + u32::from(awaits) - u32::from(awaited);
+        if is_full {
+            self.leave_rotation(slot);
+        } else {
+            self.enter_rotation(slot);
+        }
+    }
+
     /// Stops deliveries to a consumer until it is attached again.
     pub(crate) fn suspend(&mut self, key: &K) {
         let Some(&slot) = self.by_key.get(key) else { return };
@@ -416,11 +450,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         if let Some(holder) = self.get_mut(slot) {
             holder.held += 1;
             holder.named += 1;
-            let full = holder
-                .consumer
-                .as_ref()
-                .is_some_and(|c| !c.options.no_ack && c.options.prefetch != 0 && holder.held >= c.options.prefetch);
-            if full {
+            if holder.consumer.as_ref().is_some_and(|consumer| holder.held >= consumer.limit()) {
                 self.leave_rotation(slot);
             }
         }
@@ -460,7 +490,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let room = !consumer.suspended
             && consumer.unwritten.len() < window.messages
             && consumer.unwritten_bytes < window.bytes
-            && (options.no_ack || options.prefetch == 0 || holder.held < options.prefetch);
+            && holder.held < consumer.limit();
         if room && consumer.ticket.is_none() {
             let ticket = self.next_ticket;
             self.next_ticket += 1;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
-use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage};
+use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, Share};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::reserved::Reservation;
 use warren_replication::step::Write;
@@ -133,6 +133,8 @@ pub enum Local {
     Written(ConsumerKey, u32),
     /// This many deliveries to this consumer of a stream were acknowledged.
     Credit(ConsumerKey, u32),
+    /// The consumer's part of its channel's prefetch has changed.
+    Share(ConsumerKey, Option<Share>),
     /// `basic.ack`, or reject without requeue.
     Settle(Vec<Offset>, SettleReason),
     /// Messages go back to the queue, such as by `basic.nack` with requeue.
@@ -231,6 +233,15 @@ pub enum ToChannel {
         consumer: u64,
         /// False if another consumer has the queue exclusively (error 403).
         attached: bool,
+    },
+    /// The queue has applied a contended [`Share`], or its backlog has begun or ended.
+    Demand {
+        /// The consumer's number.
+        consumer: u64,
+        /// The limit of the share in force.
+        limit: u32,
+        /// Whether messages are waiting that the consumer could get with a larger share.
+        has_backlog: bool,
     },
     /// The broker has cancelled the consumer: its queue was deleted, or got another leader and the
     /// consumer asked for that (`x-cancel-on-ha-failover`). Its unacknowledged messages are

@@ -89,6 +89,7 @@ fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {
         reading: None,
         site: None,
         standing: Default::default(),
+        share: None,
     };
     Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover })
 }

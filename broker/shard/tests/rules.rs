@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};
-use warren_queue_messages::{ConsumerKey, ConsumerSpec};
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, Share};
 use warren_replication::message::{Message, SettleReason, marked};
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
@@ -184,6 +184,7 @@ impl Node {
             reading: None,
             site: None,
             standing: Default::default(),
+            share: None,
         };
         change(&mut spec);
         self.say(Local::Consume { spec, cancel_on_failover: false });
@@ -401,6 +402,7 @@ fn what_lives_for_no_time_reaches_only_those_who_wait() {
         reading: None,
         site: None,
         standing: Default::default(),
+        share: None,
     };
     node.say(Local::Consume { spec, cancel_on_failover: false });
     let heard = node.publish("somebody's", &plain());
@@ -664,6 +666,25 @@ fn an_idle_active_consumer_stays_active_under_every_new_leader() {
         assert_eq!(served(&mut node), [next.number]);
         node.say(Local::Cancel(next));
     }
+}
+
+#[test]
+fn a_consumer_gets_no_more_than_its_share_and_its_channel_learns_of_the_backlog() {
+    let mut node = Node::new(Rules::default());
+    let share = |limit| Some(Share { limit, is_contended: true });
+    let key = node.consume_with(|spec| spec.share = share(0));
+    let demand = |limit, has_backlog| ToChannel::Demand { consumer: key.number, limit, has_backlog };
+    assert!(node.publish("a", &plain()).contains(&demand(0, true)));
+    assert_eq!(node.publish("b", &plain()).len(), 1, "only the confirm");
+    let heard = node.say(Local::Share(key, share(1)));
+    assert!(matches!(&heard[..], [ToChannel::Deliver { .. }, last] if *last == demand(1, true)), "{heard:?}");
+    node.elect();
+    assert_eq!(node.heard.last(), Some(&demand(1, true)));
+    assert_eq!(node.ready(), 1);
+    assert_eq!(node.say(Local::Share(key, share(5))).last(), Some(&demand(5, false)));
+    node.say(Local::Share(key, None));
+    node.publish_all(&["c"; 9]);
+    assert_eq!(node.ready(), 0);
 }
 
 fn refused(heard: &[ToChannel]) -> bool {

@@ -158,6 +158,7 @@ impl Node {
             reading: Some(Reading { from, unacked: 0 }),
             site: None,
             standing: Default::default(),
+            share: None,
         };
         self.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
@@ -289,6 +290,7 @@ fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
         reading: Some(Reading { from: ReadFrom::First, unacked: 0 }),
         site: None,
         standing: Default::default(),
+        share: None,
     };
     node.turns(vec![
         Input::Persisted(effects.ticket),

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Standing,
-    ToEntry, ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Share,
+    Standing, ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -97,6 +97,7 @@ pub fn decode(message: wire::QueueMessage) -> Result<(QueueId, QueueMessage), Me
         | Kind::Settled(_)
         | Kind::Returned(_)
         | Kind::Consuming(_)
+        | Kind::Demand(_)
         | Kind::Empty(_)
         | Kind::Got(_)
         | Kind::Purged(_)
@@ -216,10 +217,14 @@ fn encode_to_leader(message: ToLeader) -> Kind {
         ToLeader::Consume { spec } => Kind::Consume(spec_out(spec)),
         ToLeader::Cancel { consumer } => Kind::Cancel(key_out(consumer)),
         ToLeader::Written { consumer, messages } => {
-            Kind::Written(wire::Written { consumer: Some(key_out(consumer)), messages })
+            Kind::Written(wire::Written { consumer: Some(key_out(consumer)), messages, share: None })
         }
         ToLeader::Credit { consumer, messages } => {
-            Kind::Credit(wire::Written { consumer: Some(key_out(consumer)), messages })
+            Kind::Credit(wire::Written { consumer: Some(key_out(consumer)), messages, share: None })
+        }
+        ToLeader::Share { consumer, share } => {
+            let share = Some(share.map(share_out).unwrap_or_default());
+            Kind::Credit(wire::Written { consumer: Some(key_out(consumer)), messages: 0, share })
         }
         ToLeader::Settle { offsets, reason } => {
             let reason = match reason {
@@ -273,6 +278,9 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
         Kind::Consume(spec) => ToLeader::Consume { spec: spec_in(spec)? },
         Kind::Cancel(key) => ToLeader::Cancel { consumer: key_in(Some(key))? },
         Kind::Written(written) => ToLeader::Written { consumer: key_in(written.consumer)?, messages: written.messages },
+        Kind::Credit(wire::Written { consumer, share: Some(share), .. }) => {
+            ToLeader::Share { consumer: key_in(consumer)?, share: share_in(share) }
+        }
         Kind::Credit(credit) => ToLeader::Credit { consumer: key_in(credit.consumer)?, messages: credit.messages },
         Kind::Settle(settle) => {
             let reason = match settle.reason() {
@@ -323,6 +331,9 @@ fn encode_to_entry(message: ToEntry) -> Kind {
             attached: true,
             standing: Some(standing_out(standing)),
         }),
+        ToEntry::Demand { consumer, limit, has_backlog } => {
+            Kind::Demand(wire::Demand { consumer: Some(key_out(consumer)), limit, backlog: has_backlog })
+        }
         ToEntry::Empty { key, ready } => Kind::Empty(wire::Empty { key: Some(key_out(key)), ready }),
         ToEntry::Got { delivery, ready } => Kind::Got(wire::Got { delivery: Some(deliveries_out(&[delivery])), ready }),
         ToEntry::Purged { request, messages } => Kind::Purged(wire::Purged { request, messages }),
@@ -365,6 +376,9 @@ fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
             consumer: key_in(consuming.consumer)?,
             outcome: if consuming.attached { ConsumeOutcome::Attached } else { ConsumeOutcome::ExclusiveUse },
         },
+        Kind::Demand(wire::Demand { consumer, limit, backlog }) => {
+            ToEntry::Demand { consumer: key_in(consumer)?, limit, has_backlog: backlog }
+        }
         Kind::Empty(empty) => ToEntry::Empty { key: key_in(empty.key)?, ready: empty.ready },
         Kind::Got(got) => {
             let deliveries = deliveries_in(got.delivery.ok_or(MessageError("no delivery"))?)?;
@@ -464,6 +478,7 @@ fn spec_out(spec: ConsumerSpec) -> wire::Consumer {
         reading: spec.reading.map(reading_out),
         site: spec.site,
         standing: (spec.standing != Standing::default()).then(|| standing_out(spec.standing)),
+        share: spec.share.map(share_out),
     }
 }
 
@@ -478,7 +493,16 @@ fn spec_in(spec: wire::Consumer) -> Result<ConsumerSpec, MessageError> {
         reading: spec.reading.map(reading_in).transpose()?,
         site: spec.site,
         standing: spec.standing.map(standing_in).unwrap_or_default(),
+        share: spec.share.and_then(share_in),
     })
+}
+
+fn share_out(share: Share) -> wire::Share {
+    wire::Share { limit: Some(share.limit), contended: share.is_contended }
+}
+
+fn share_in(share: wire::Share) -> Option<Share> {
+    share.limit.map(|limit| Share { limit, is_contended: share.contended })
 }
 
 fn standing_out(Standing { attached, activated }: Standing) -> wire::Standing {

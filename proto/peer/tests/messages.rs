@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Standing,
-    ToEntry, ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Share,
+    Standing, ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -73,11 +73,15 @@ fn standing() -> impl Strategy<Value = Standing> {
     any::<(u64, u64)>().prop_map(|(attached, activated)| Standing { attached, activated })
 }
 
+fn share() -> impl Strategy<Value = Option<Share>> {
+    prop::option::of((0..3_u32, any::<bool>()).prop_map(|(limit, is_contended)| Share { limit, is_contended }))
+}
+
 fn spec() -> impl Strategy<Value = ConsumerSpec> {
     let flags = (any::<bool>(), any::<bool>());
-    let more = (prop::option::of(reading()), prop::option::of(bytes(10)), standing());
+    let more = (prop::option::of(reading()), prop::option::of(bytes(10)), standing(), share());
     (key(), bytes(10), any::<u32>(), flags, any::<i32>(), more).prop_map(
-        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site, standing))| ConsumerSpec {
+        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site, standing, share))| ConsumerSpec {
             key,
             tag,
             prefetch,
@@ -87,6 +91,7 @@ fn spec() -> impl Strategy<Value = ConsumerSpec> {
             reading,
             site,
             standing,
+            share,
         },
     )
 }
@@ -190,6 +195,7 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
         (vec(offset(), 0..30), reason()).prop_map(|(offsets, reason)| ToLeader::Settle { offsets, reason }),
         (vec((offset(), any::<u32>()), 0..30), any::<bool>())
             .prop_map(|(offsets, unused)| ToLeader::Return { offsets, unused }),
+        (key(), share()).prop_map(|(consumer, share)| ToLeader::Share { consumer, share }),
         key().prop_map(|key| ToLeader::Get { key }),
         any::<u64>().prop_map(|request| ToLeader::Purge { request }),
         any::<u64>().prop_map(|request| ToLeader::Count { request }),
@@ -227,6 +233,11 @@ fn to_entry() -> impl Strategy<Value = ToEntry> {
         (key(), any::<bool>()).prop_map(|(consumer, attached)| {
             let outcome = if attached { ConsumeOutcome::Attached } else { ConsumeOutcome::ExclusiveUse };
             ToEntry::Consuming { consumer, outcome }
+        }),
+        (key(), any::<(u32, bool)>()).prop_map(|(consumer, (limit, has_backlog))| ToEntry::Demand {
+            consumer,
+            limit,
+            has_backlog
         }),
         (key(), standing()).prop_map(|(consumer, standing)| ToEntry::Standing { consumer, standing }),
         (key(), any::<u64>()).prop_map(|(key, ready)| ToEntry::Empty { key, ready }),

@@ -39,6 +39,19 @@ pub struct ConsumerSpec {
     pub site: Option<Bytes>,
     /// Its place among the consumers of a queue with a single active consumer.
     pub standing: Standing,
+    /// Set if its channel has a channel-wide prefetch.
+    pub share: Option<Share>,
+}
+
+/// A consumer's part of a channel-wide prefetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Share {
+    /// The most unacknowledged messages that it may hold. Unlike a prefetch, 0 pauses the consumer,
+    /// also one without acknowledgements.
+    pub limit: u32,
+    /// The channel has other consumers, and needs [`ToEntry::Demand`](crate::ToEntry::Demand) to
+    /// divide its prefetch.
+    pub is_contended: bool,
 }
 
 /// When a consumer was attached and when it became the single active one. Leaders assign these

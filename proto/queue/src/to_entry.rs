@@ -116,6 +116,16 @@ pub enum ToEntry {
         /// Replaces [`ConsumerSpec::standing`](crate::ConsumerSpec::standing).
         standing: Standing,
     },
+    /// Confirms a contended [`Share`](crate::Share), after all deliveries under the previous one. It is
+    /// sent again whenever `has_backlog` changes.
+    Demand {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// The limit of the share in force.
+        limit: u32,
+        /// Whether messages are waiting that the consumer could get with a larger share.
+        has_backlog: bool,
+    },
     /// `basic.get` found nothing.
     Empty {
         /// The key of the `basic.get`.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{NodeId, Offset, Session};
 
-use crate::consumer::{ConsumerKey, ConsumerSpec, Held};
+use crate::consumer::{ConsumerKey, ConsumerSpec, Held, Share};
 
 /// A flag in the number of a [`ToLeader::Count`]: the sender only wants to know when its earlier
 /// requests have taken effect. The request then does not count as use of the queue. Leaders of
@@ -66,6 +66,13 @@ pub enum ToLeader {
         consumer: ConsumerKey,
         /// How many messages were acknowledged.
         messages: u32,
+    },
+    /// Changes [`ConsumerSpec::share`].
+    Share {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// `None` removes the limit.
+        share: Option<Share>,
     },
     /// Acknowledged or discarded messages, by ascending offset. The entry node repeats this until
     /// [`ToEntry::Settled`](crate::ToEntry::Settled).

@@ -28,12 +28,12 @@ pub struct Consumer {
     queue: QueueId,
     /// The queue's name, for errors.
     pub(super) queue_name: String,
-    no_ack: bool,
+    pub(super) no_ack: bool,
     /// The queue's identity among sites, if the consumer asked for the origin of its messages.
     home: Option<RemoteQueue>,
     /// What the client asked for, to be reported to operators.
     exclusive: bool,
-    prefetch: u32,
+    pub(super) prefetch: u32,
     arguments: FieldTable,
 }
 
@@ -130,6 +130,7 @@ impl Channel {
             reading,
             site,
             standing: Standing::default(),
+            share: self.first_share(ctx, number, consume.no_ack),
         };
         self.queues.note(queue, true, |queue| ctx.has_queue(queue));
         self.tags.insert(tag.clone(), number);
@@ -329,7 +330,10 @@ impl Channel {
         match self.consumers.get(&number) {
             // As in RabbitMQ, the channel's prefetch limit also holds back consumers that do not acknowledge.
             Some(_) if !(self.parked.is_empty() && self.has_room()) => self.parked.push_back(parked),
-            Some(_) => self.deliver(ctx, parked),
+            Some(_) => {
+                self.deliver(ctx, parked);
+                self.rebalance_if_unstable(ctx);
+            }
             // The message was sent before the queue learned of the consumer's `basic.cancel`. It
             // also counts as written, to keep the order in which a no-ack consumer's messages are
             // settled.
@@ -373,14 +377,21 @@ impl Channel {
             tally.redelivered += u64::from(redelivered);
         });
         ctx.out.delivered(queue, ctx.consumer_key(self.number, number));
+        if let Some(shares) = &mut self.shares {
+            shares.delivered(number, self.unacked.of_consumer(number));
+        }
     }
 
     /// Removes a consumer from the channel's state.
-    pub(super) fn forget(&mut self, ctx: &Context, number: u64) -> Option<Consumer> {
+    pub(super) fn forget(&mut self, ctx: &mut Context, number: u64) -> Option<Consumer> {
         let consumer = self.consumers.remove(&number)?;
         ctx.slot.count_consumers(-1);
         consumer.tell_gone(ctx, self.number);
         self.tags.remove(consumer.tag.as_bytes());
+        if let Some(shares) = &mut self.shares {
+            shares.remove(number);
+            self.rebalance(ctx);
+        }
         Some(consumer)
     }
 }

@@ -5,6 +5,7 @@
 //!   queues; `confirms.rs` returns the answers
 //! - `consume.rs` handles consumers, gets and deliveries; `unacked.rs` and `settle.rs` what clients
 //!   hold and acknowledge
+//! - `prefetch.rs` applies `basic.qos`; `shares.rs` divides a channel-wide prefetch among consumers
 //! - `barrier.rs` makes sure that something is done before the answer says so; `patience.rs` limits
 //!   how long commands and deliveries may take
 //! - `reply.rs` handles direct reply-to; `orders.rs` publishes that change delayed messages
@@ -36,9 +37,11 @@ pub mod consume;
 pub mod content;
 mod orders;
 mod patience;
+mod prefetch;
 pub mod publish;
 mod reply;
 pub mod settle;
+mod shares;
 pub mod streams;
 pub mod topology;
 mod tx;
@@ -52,6 +55,7 @@ use content::{Command, Incoming};
 use orders::Orders;
 use patience::Patience;
 use reply::Requester;
+use shares::Shares;
 use topology::{AfterAgreement, AfterCount, Deletion};
 use tx::{Commit, Transaction};
 use unacked::Unacked;
@@ -83,6 +87,8 @@ pub struct Channel {
     prefetch: u32,
     /// The prefetch of the whole channel (`basic.qos` with `global`); 0 means no limit.
     channel_prefetch: u32,
+    /// Set while `channel_prefetch` is not 0.
+    shares: Option<Box<Shares>>,
     /// Deliveries that exceed `channel_prefetch`. The delivery windows bound them.
     parked: VecDeque<Parked>,
     /// The streams that the channel consumes from, with their names for error texts.
@@ -181,6 +187,7 @@ impl Channel {
             requester: None,
             prefetch: 0,
             channel_prefetch: 0,
+            shares: None,
             parked: VecDeque::new(),
             streams: FxHashMap::default(),
             scratch: bytes::BytesMut::new(),
@@ -264,6 +271,10 @@ impl Channel {
                 Ok(())
             }
             ToChannel::Consuming { consumer, attached } => self.on_consuming(ctx, consumer, attached),
+            ToChannel::Demand { consumer, limit, has_backlog } => {
+                self.on_demand(ctx, consumer, limit, has_backlog);
+                Ok(())
+            }
             ToChannel::Cancelled { consumer } => {
                 self.unacked.lose(consumer);
                 if self.is_deleting_queue_of(consumer) {

@@ -1,8 +1,6 @@
-//! Acknowledging, rejecting and recovering the messages that a client holds, and the prefetch
-//! limits that this makes room in.
+//! Acknowledging, rejecting and recovering the messages that a client holds.
 
 use rustc_hash::FxHashMap;
-use warren_amqp::basic;
 use warren_broker::batch::Batch;
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
@@ -96,36 +94,5 @@ impl Channel {
             barrier.wait_for(ctx, self.number, Left { queue, consumed: false });
         }
         barrier
-    }
-
-    pub(super) fn qos(&mut self, ctx: &mut Context, qos: &basic::Qos) -> Result<(), Fault> {
-        if qos.prefetch_size != 0 {
-            return Err(Fault::not_implemented(format_args!("prefetch_size!=0 ({})", qos.prefetch_size)));
-        }
-        if qos.global {
-            self.channel_prefetch = u32::from(qos.prefetch_count);
-        } else {
-            self.prefetch = u32::from(qos.prefetch_count);
-            // As in RabbitMQ, setting the limit of new consumers removes the channel's.
-            self.channel_prefetch = 0;
-        }
-        ctx.reply(self.number, false, &basic::QosOk);
-        self.release_parked(ctx);
-        Ok(())
-    }
-
-    /// Whether the channel's prefetch limit allows another delivery. As in RabbitMQ, messages from
-    /// `basic.get` do not count.
-    pub(super) fn has_room(&self) -> bool {
-        let settling = self.transaction.as_ref().map_or(0, |transaction| transaction.of_consumers());
-        self.channel_prefetch == 0 || self.unacked.of_consumers() + settling < self.channel_prefetch as usize
-    }
-
-    /// Sends parked deliveries while there is room for them.
-    pub(super) fn release_parked(&mut self, ctx: &mut Context) {
-        while self.has_room() {
-            let Some(parked) = self.parked.pop_front() else { break };
-            self.deliver(ctx, parked);
-        }
     }
 }

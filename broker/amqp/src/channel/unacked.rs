@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use rustc_hash::FxHashMap;
 use warren_replication::types::{Offset, QueueId};
 
 /// A message that the client holds.
@@ -28,9 +29,42 @@ pub struct Unacked {
     /// Ascending tags. `None` marks a message that was settled before an earlier one. Such entries
     /// are removed when they are the majority.
     entries: VecDeque<(u64, Option<Held>)>,
-    held: usize,
+    counts: Counts,
+}
+
+/// The numbers of held messages.
+#[derive(Debug, Default)]
+struct Counts {
+    all: usize,
     /// How many of them were delivered to consumers.
     of_consumers: usize,
+    /// Only kept for a channel-wide prefetch. Consumers that hold nothing are left out.
+    by_consumer: Option<FxHashMap<u64, u32>>,
+}
+
+impl Counts {
+    fn add(&mut self, held: Held) {
+        self.all += 1;
+        let Some(consumer) = held.consumer else { return };
+        self.of_consumers += 1;
+        if let Some(counts) = &mut self.by_consumer {
+            *counts.entry(consumer).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, held: Held) {
+        self.all -= 1;
+        let Some(consumer) = held.consumer else { return };
+        self.of_consumers -= 1;
+        if let Some(counts) = &mut self.by_consumer
+            && let Some(count) = counts.get_mut(&consumer)
+        {
+            *count -= 1;
+            if *count == 0 {
+                counts.remove(&consumer);
+            }
+        }
+    }
 }
 
 impl Unacked {
@@ -44,7 +78,7 @@ impl Unacked {
     pub fn hold(&mut self, held: Held) -> u64 {
         let tag = self.pass();
         self.entries.push_back((tag, Some(held)));
-        self.count(held);
+        self.counts.add(held);
         tag
     }
 
@@ -63,19 +97,32 @@ impl Unacked {
     /// The number of messages that the client holds.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.held
+        self.counts.all
     }
 
     /// How many of them were delivered to consumers.
     #[must_use]
     pub fn of_consumers(&self) -> usize {
-        self.of_consumers
+        self.counts.of_consumers
+    }
+
+    /// Starts or stops the counting for [`Unacked::of_consumer`].
+    pub fn count_by_consumer(&mut self, is_on: bool) {
+        let mut counts = Counts { by_consumer: is_on.then(FxHashMap::default), ..Counts::default() };
+        self.iter().for_each(|held| counts.add(*held));
+        self.counts = counts;
+    }
+
+    /// How many messages this consumer holds, if they are counted by consumer; otherwise 0.
+    #[must_use]
+    pub fn of_consumer(&self, consumer: u64) -> u32 {
+        self.counts.by_consumer.as_ref().and_then(|counts| counts.get(&consumer)).copied().unwrap_or(0)
     }
 
     /// Whether the client holds nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held == 0
+        self.counts.all == 0
     }
 
     /// Removes the message with this tag, and with `multiple` all earlier ones, in the order of
@@ -94,13 +141,11 @@ impl Unacked {
         }
         if multiple {
             for (tag, held) in self.entries.drain(..=place).filter_map(|(tag, held)| Some((tag, held?))) {
-                self.held -= 1;
-                self.of_consumers -= usize::from(held.consumer.is_some());
+                self.counts.remove(held);
                 each(tag, held);
             }
         } else if let Some(held) = self.entries[place].1.take() {
-            self.held -= 1;
-            self.of_consumers -= usize::from(held.consumer.is_some());
+            self.counts.remove(held);
             each(tag, held);
         }
         self.sweep();
@@ -119,9 +164,10 @@ impl Unacked {
 
     /// Removes all messages (`basic.recover`).
     pub fn take_all(&mut self, mut each: impl FnMut(u64, Held)) {
-        self.held = 0;
-        self.of_consumers = 0;
-        self.entries.drain(..).filter_map(|(tag, held)| Some((tag, held?))).for_each(|(tag, held)| each(tag, held));
+        for (tag, held) in self.entries.drain(..).filter_map(|(tag, held)| Some((tag, held?))) {
+            self.counts.remove(held);
+            each(tag, held);
+        }
     }
 
     /// Marks the messages of a cancelled consumer, which have returned to their queue.
@@ -135,15 +181,9 @@ impl Unacked {
         self.entries.retain(|(_, held)| held.is_some());
         for (tag, held) in taken {
             self.entries.push_back((tag, Some(held)));
-            self.count(held);
+            self.counts.add(held);
         }
         self.entries.make_contiguous().sort_unstable_by_key(|&(tag, _)| tag);
-    }
-
-    /// Counts a message that the client holds.
-    fn count(&mut self, held: Held) {
-        self.held += 1;
-        self.of_consumers += usize::from(held.consumer.is_some());
     }
 
     /// Removes the entries of settled messages: at the front at once, others when they are the majority.
@@ -151,7 +191,7 @@ impl Unacked {
         while self.entries.front().is_some_and(|(_, held)| held.is_none()) {
             self.entries.pop_front();
         }
-        if self.entries.len() > 64 && self.held < self.entries.len() / 2 {
+        if self.entries.len() > 64 && self.counts.all < self.entries.len() / 2 {
             self.entries.retain(|(_, held)| held.is_some());
         }
     }

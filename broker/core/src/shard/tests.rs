@@ -238,6 +238,7 @@ impl<'a> Client<'a> {
             reading: None,
             site: None,
             standing: Default::default(),
+            share: None,
         };
         self.node.shards.submit(vec![(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }

@@ -292,6 +292,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         was
     }
 
+    /// Limits the messages that a consumer holds, in addition to its prefetch, until it is attached
+    /// again. A share of 0 pauses it.
+    pub fn set_share(&mut self, key: &K, share: Option<u32>) {
+        self.consumers.set_share(key, share);
+    }
+
     /// Stops deliveries to a consumer until it is attached again.
     pub fn suspend(&mut self, key: &K) {
         self.consumers.suspend(key);
@@ -572,7 +578,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + resting,
             consumers: self.consumers.attached(),
             bytes: self.ready_bytes + self.held_bytes,
-            wanting: self.ready.is_empty() && self.consumers.has_room_from(0),
+            wanting: self.ready.is_empty() && self.consumers.is_wanting(),
         }
     }
 

@@ -121,8 +121,10 @@ impl QueueClient {
         if consumer.spec.no_ack {
             consumer.unsettled.push_back(delivery.offset.0);
         }
-        let prefetch = consumer.spec.prefetch as usize;
-        self.give(&delivery, Some(prefetch));
+        // A prefetch of 0 means no limit, but a share of 0 does not.
+        let limits = [consumer.spec.prefetch, consumer.spec.share.map_or(0, |share| share.limit.max(1))];
+        let prefetch = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
+        self.give(&delivery, Some(prefetch as usize));
         let Delivery { offset, redelivered, reservation, count, message, .. } = delivery;
         let count = counted.then_some(count);
         let consumer = key.number;

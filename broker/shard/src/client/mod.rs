@@ -7,6 +7,7 @@ mod channels;
 mod deliveries;
 mod held;
 mod publishers;
+mod shares;
 mod slack;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -84,6 +85,8 @@ pub(crate) struct QueueClient {
     next_order: u64,
     /// Consumers that the leader has not confirmed yet.
     asking: FxHashSet<u64>,
+    /// Consumers whose channel waits for [`ToChannel::Demand`], and until when.
+    report_deadlines: BTreeMap<u64, Moment>,
     /// What each channel has under way with this queue.
     channels: Channels,
     /// Consumers that have written something in this turn.
@@ -138,6 +141,7 @@ impl QueueClient {
             || !self.questions.is_empty()
             || self.publishers.is_waiting()
             || !self.asking.is_empty()
+            || !self.report_deadlines.is_empty()
             || self.held.is_any_leaving()
             || !self.out.is_empty()
     }
@@ -158,6 +162,7 @@ impl QueueClient {
     pub(crate) fn detach(&mut self) {
         self.attached = false;
         self.out.clear();
+        self.void_reports();
         for consumer in self.consumers.values_mut() {
             consumer.unwritten_before += std::mem::take(&mut consumer.unwritten);
             consumer.written = 0;
@@ -280,12 +285,14 @@ impl QueueClient {
                 let ConsumerKey { connection, channel, number, .. } = spec.key;
                 self.consumers.insert(number, consumer);
                 self.asking.insert(number);
+                self.expect_report(now, number, spec.share);
                 self.channels.of((connection, channel)).consumers.insert(number);
                 self.say(ToLeader::Consume { spec });
             }
             Local::Cancel(key) => self.cancel(key),
             Local::Written(key, messages) => self.written(key, messages),
             Local::Credit(key, messages) => self.credit(key, messages),
+            Local::Share(key, share) => self.set_share(now, key, share),
             Local::Settle(offsets, reason) => self.settle(offsets, reason),
             Local::Return(offsets) => self.returned(offsets, true),
             Local::GiveBack(offsets) => self.returned(offsets, false),
@@ -436,6 +443,7 @@ impl QueueClient {
                     consumer.spec.standing = standing;
                 }
             }
+            ToEntry::Demand { consumer, limit, has_backlog } => self.demand(consumer, limit, has_backlog, replies),
             ToEntry::Empty { key, .. } => {
                 if self.got(key) {
                     self.just_empty.push(key);

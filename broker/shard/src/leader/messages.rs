@@ -83,7 +83,8 @@ impl Leader {
     /// Whether this message may be handled now (§6.4).
     fn may(&mut self, message: &ToLeader, cluster: &ClusterView<'_>) -> bool {
         match (message, self.waits(cluster)) {
-            (ToLeader::Consume { .. }, None) => !self.is_closed(),
+            // A share must not overtake its consumer.
+            (ToLeader::Consume { .. } | ToLeader::Share { .. }, None) => !self.is_closed(),
             (_, None) => true,
             (ToLeader::Claim { .. }, Some(waits)) => waits != Waits::Log && self.queue.is_some(),
             (ToLeader::Settle { .. } | ToLeader::Return { .. }, Some(waits)) => waits == Waits::Claims,
@@ -123,7 +124,9 @@ impl Leader {
             }
             ToLeader::Cancel { consumer } => {
                 self.left_unused |= queue.detach(&consumer);
+                self.demand.unsubscribe(&consumer);
             }
+            ToLeader::Share { consumer, share } => self.set_share(consumer, share),
             ToLeader::Settle { offsets, reason } => self.settle(from, offsets, reason, log),
             ToLeader::Return { offsets, unused } => {
                 let limit = self.rules.delivery_limit.unwrap_or(u32::MAX);
@@ -308,5 +311,6 @@ impl Leader {
     /// Applies the parts of a consumer's description that change while it is attached.
     fn attached(&mut self, spec: &ConsumerSpec) {
         self.note_standing(spec);
+        self.set_share(spec.key, spec.share);
     }
 }

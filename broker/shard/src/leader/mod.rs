@@ -11,10 +11,12 @@
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
 //! - `succession` keeps the single active consumer across a change of the leader
+//! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
 mod closing;
+mod demand;
 mod departed;
 mod gate;
 mod intake;
@@ -58,6 +60,7 @@ use crate::settings::Settings;
 use crate::step::{CatalogRequest, Discard, Totals, TraceEvent};
 use crate::takeover::{Takeover, Waits};
 use closing::Closed;
+use demand::Demand;
 pub(crate) use departed::Departed;
 use gate::Gate;
 use intake::Intake;
@@ -113,6 +116,7 @@ pub(crate) struct Leader {
     /// Processes other than the holder that asked to be told when this message is settled.
     askers: FxHashMap<u64, Vec<Process>>,
     questions: Questions,
+    demand: Demand,
     departed: Departed,
     origins: Origins,
     retries: Retries,
@@ -168,6 +172,7 @@ impl Leader {
             claimed_before: BTreeSet::new(),
             askers: FxHashMap::default(),
             questions: Questions::default(),
+            demand: Demand::default(),
             departed: Departed::default(),
             origins: Origins::default(),
             retries: Retries::default(),
@@ -513,7 +518,7 @@ impl Leader {
         self.expire(self.fresh, log, cluster);
         let wanted_elsewhere = self.is_wanted_elsewhere();
         if let Some(queue) = &mut self.queue
-            && (queue.has_room() || self.questions.has_gets() || wanted_elsewhere)
+            && (queue.has_room() || self.questions.has_gets() || wanted_elsewhere || self.demand.has_subscribers())
         {
             self.supply.raise_watermark(queue, log, cluster.settings);
         }
@@ -527,6 +532,7 @@ impl Leader {
         self.report_waiting(log, cluster);
         self.answer_due(auto_delete, log);
         self.serve_gets(log, budget);
+        self.report_demand();
         self.follow_orders(log, cluster);
         self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);

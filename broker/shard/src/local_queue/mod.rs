@@ -468,6 +468,7 @@ impl LocalQueue {
     pub(crate) fn tick(&mut self, turn: &mut Turn<'_>) {
         self.step(Event::Tick, turn);
         if let Some(client) = &mut self.client {
+            client.time_out_reports(turn.cluster.now, &mut turn.effects.replies);
             client.tick(turn.cluster.now, turn.cluster.settings);
         }
     }

@@ -221,6 +221,8 @@ impl Stream {
             ToLeader::Return { offsets, .. } => {
                 self.outboxes.to(from).returned.extend(offsets.into_iter().map(|(offset, _)| offset));
             }
+            // A channel-wide prefetch that is set later is enforced by the channel alone.
+            ToLeader::Share { .. } => {}
             ToLeader::Publish { .. } | ToLeader::EndSession { .. } => {}
         }
     }

@@ -351,6 +351,7 @@ impl Node {
             reading: None,
             site: Some(Bytes::from_static(site.as_bytes())),
             standing: Default::default(),
+            share: None,
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }

@@ -126,6 +126,7 @@ impl Node {
             reading: None,
             site: None,
             standing: Default::default(),
+            share: None,
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }
@@ -174,6 +175,7 @@ impl Node {
             reading: None,
             site: None,
             standing: Default::default(),
+            share: None,
         };
         let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];

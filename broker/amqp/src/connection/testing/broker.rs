@@ -250,6 +250,8 @@ impl Queues {
             }
             // There are no streams here.
             Local::Credit(..) => {}
+            // Like the leader of an older release, so that channels have to park deliveries.
+            Local::Share(..) => {}
             Local::Purge { connection, channel, request } => {
                 let messages = std::mem::take(&mut queue.ready).len() as u64;
                 self.tell_channel(connection, channel, ToChannel::Purged { request, messages });

@@ -1,0 +1,101 @@
+//! `basic.qos`, and the channel-wide prefetch limit. Queues enforce it through `shares`. Deliveries
+//! that exceed it all the same, for example just after it was lowered, are parked in the channel.
+
+use warren_amqp::basic;
+use warren_queue_messages::Share;
+use warren_shard::step::Local;
+
+use super::Channel;
+use super::shares::{Shares, Usage};
+use crate::connection::context::Context;
+use crate::connection::fault::Fault;
+
+impl Channel {
+    pub(super) fn qos(&mut self, ctx: &mut Context, qos: &basic::Qos) -> Result<(), Fault> {
+        if qos.prefetch_size != 0 {
+            return Err(Fault::not_implemented(format_args!("prefetch_size!=0 ({})", qos.prefetch_size)));
+        }
+        if qos.global {
+            self.channel_prefetch = u32::from(qos.prefetch_count);
+        } else {
+            self.prefetch = u32::from(qos.prefetch_count);
+            // As in RabbitMQ, setting the limit of new consumers removes the channel's.
+            self.channel_prefetch = 0;
+        }
+        ctx.reply(self.number, false, &basic::QosOk);
+        if self.channel_prefetch == 0 {
+            if let Some(shares) = self.shares.take() {
+                self.unacked.count_by_consumer(false);
+                self.send_shares(ctx, shares.consumers().map(|consumer| (consumer, None)));
+            }
+        } else if self.shares.is_none() {
+            let mut shares = Box::<Shares>::default();
+            for (number, consumer) in &self.consumers {
+                shares.add(*number, consumer.prefetch, consumer.no_ack, true);
+            }
+            self.shares = Some(shares);
+            self.unacked.count_by_consumer(true);
+        }
+        self.release_parked(ctx);
+        self.rebalance(ctx);
+        Ok(())
+    }
+
+    /// The messages that count against the channel's limit. As in RabbitMQ, those from `basic.get` do not.
+    fn prefetched(&self) -> usize {
+        self.unacked.of_consumers() + self.transaction.as_ref().map_or(0, |transaction| transaction.of_consumers())
+    }
+
+    /// Whether the channel's prefetch limit allows another delivery.
+    pub(super) fn has_room(&self) -> bool {
+        self.channel_prefetch == 0 || self.prefetched() < self.channel_prefetch as usize
+    }
+
+    /// Uses the room that the client has made: first for parked deliveries, then for new shares.
+    pub(super) fn release_parked(&mut self, ctx: &mut Context) {
+        while self.has_room() {
+            let Some(parked) = self.parked.pop_front() else { break };
+            self.deliver(ctx, parked);
+        }
+        self.rebalance_if_unstable(ctx);
+    }
+
+    /// Adds a consumer that is about to be attached, and returns its first share.
+    pub(super) fn first_share(&mut self, ctx: &mut Context, number: u64, no_ack: bool) -> Option<Share> {
+        self.shares.as_mut()?.add(number, self.prefetch, no_ack, false);
+        let (own, others): (Vec<_>, Vec<_>) = self.changed_shares().into_iter().partition(|(of, _)| *of == number);
+        self.send_shares(ctx, others);
+        own.first()?.1
+    }
+
+    pub(super) fn on_demand(&mut self, ctx: &mut Context, consumer: u64, limit: u32, has_backlog: bool) {
+        if let Some(shares) = &mut self.shares {
+            shares.report(consumer, limit, has_backlog);
+            self.rebalance(ctx);
+        }
+    }
+
+    pub(super) fn rebalance_if_unstable(&mut self, ctx: &mut Context) {
+        if self.shares.as_ref().is_some_and(|shares| !shares.is_stable()) {
+            self.rebalance(ctx);
+        }
+    }
+
+    pub(super) fn rebalance(&mut self, ctx: &mut Context) {
+        let changed = self.changed_shares();
+        self.send_shares(ctx, changed);
+    }
+
+    fn changed_shares(&mut self) -> Vec<(u64, Option<Share>)> {
+        let usage = Usage { total: self.prefetched(), of: |consumer| self.unacked.of_consumer(consumer) };
+        self.shares.as_mut().map(|shares| shares.rebalance(self.channel_prefetch, &usage)).unwrap_or_default()
+    }
+
+    fn send_shares(&self, ctx: &mut Context, shares: impl IntoIterator<Item = (u64, Option<Share>)>) {
+        for (number, share) in shares {
+            if let Some(consumer) = self.consumers.get(&number) {
+                ctx.batch.push(consumer.queue(), Local::Share(ctx.consumer_key(self.number, number), share));
+            }
+        }
+    }
+}
