@@ -11,7 +11,7 @@ python=$(./python.sh)
 # The tests in Rust have nodes with their share of the cores, which may be one.
 export WARREN=$warren WARREN_NODE__THREADS=2
 "$python" -m unittest conformance
-"$python" -m unittest guards hostile resuming secured standby tenants
+"$python" -m unittest guards hostile queues resuming secured standby tenants
 "$python" forming.py
 "$python" released.py
 "$python" failover.py --messages "$messages" --gap 5

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use warren_policy::QueueType;
 use warren_replication::types::{Process, QueueId};
-use warren_shard::step::{QueueStatus, Totals};
+use warren_shard::step::{Discard, QueueStatus, Totals};
 
 use super::Cluster;
 use super::figures::{self, Figures};
@@ -63,6 +63,7 @@ struct Seen {
     sampled: u64,
     /// Totals of all queues of each type since this process started. They never fall.
     totals: [[u64; COUNTERS]; TYPES],
+    discarded: [u64; Discard::ALL.len()],
     /// Samples of busy queues: ready and unacknowledged messages, then the counters.
     series: BTreeMap<QueueId, Series>,
     /// The node's figures at the last reading, and samples of them.
@@ -80,6 +81,7 @@ struct Reading {
     /// Totals since this process leads it, and their rates.
     totals: [u64; COUNTERS],
     rates: [f64; COUNTERS],
+    discarded: [u64; Discard::ALL.len()],
     /// Ready and unacknowledged messages, and how fast these numbers change.
     lengths: [u64; 2],
     growth: [f64; 2],
@@ -107,6 +109,10 @@ impl Sampler {
             });
             let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
             let before = before.unwrap_or_default();
+            let discarded = status.totals.discarded;
+            for (total, (now, before)) in seen.discarded.iter_mut().zip(discarded.into_iter().zip(before.discarded)) {
+                *total += now.checked_sub(before).unwrap_or(now);
+            }
             let mut busy = before.busy;
             if fresh.iter().any(|count| *count > 0) {
                 busy = Some(seen.sampled);
@@ -115,7 +121,7 @@ impl Sampler {
             }
             let rates = fresh.map(|count| rate(count as f64));
             let growth = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
-            queues.insert(status.queue, Reading { totals, rates, lengths, growth, busy });
+            queues.insert(status.queue, Reading { totals, rates, discarded, lengths, growth, busy });
         }
         seen.queues = queues;
         seen.at = Some(now);
@@ -238,6 +244,11 @@ impl Sampler {
     /// Counters of all queues led here since this process started, by queue type.
     pub(super) fn totals(&self) -> [[u64; COUNTERS]; TYPES] {
         self.seen.lock().totals
+    }
+
+    /// Messages that queues led here have dropped since this process started, by reason.
+    pub(super) fn discarded(&self) -> [u64; Discard::ALL.len()] {
+        self.seen.lock().discarded
     }
 
     /// Samples of a queue that is led here: ready and unacknowledged messages, then counters.

@@ -433,7 +433,14 @@ async fn metrics_are_open_and_tell_of_queues() {
     served.cluster.agree(&Command::SetPermissions { user: "boss".to_owned(), vhost: "/".to_owned(), permissions });
     served.cluster.set_statuses(vec![super::QueueStatus {
         ready: 5,
-        totals: Totals { published: 9, delivered: 4, settled: 4, ..Totals::default() },
+        deferred: 6,
+        totals: Totals {
+            published: 9,
+            delivered: 4,
+            settled: 4,
+            discarded: [0, 2, 0, 0, 0, 0, 0],
+            ..Totals::default()
+        },
         ..fake::status(queue)
     }]);
     let text = served.text("/metrics").await;
@@ -444,6 +451,10 @@ async fn metrics_are_open_and_tell_of_queues() {
         "warren_node_alarm{node=\"here\",alarm=\"disk\"} 1",
         "warren_queue_messages_ready{vhost=\"/\",queue=\"orders\"} 5",
         "warren_messages_ready 5",
+        "warren_messages_discarded_total{reason=\"maxlen\"} 2",
+        "warren_messages_discarded_total{reason=\"cycle\"} 0",
+        "warren_queue_messages_discarded_total{vhost=\"/\",queue=\"orders\",reason=\"maxlen\"} 2",
+        "warren_queue_messages_deferred{vhost=\"/\",queue=\"orders\"} 6",
         "warren_messages_published_total 9",
         "warren_commit_seconds_bucket{le=\"0.001\"} 4",
         "warren_commit_seconds_bucket{le=\"1.0\"} 4",

@@ -1,6 +1,7 @@
 //! `/metrics`: the node's metrics, collected for each request, with Warren's names and, in
 //! `rabbitmq.rs`, with RabbitMQ's.
 
+mod discards;
 pub(crate) mod rabbitmq;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -43,6 +44,7 @@ pub(super) async fn show(Shared(api): Shared<Api>) -> Result<impl IntoResponse, 
     let own = registry.sub_registry_with_prefix("warren");
     node(own, &api);
     queues(own, &api, &statuses, &led);
+    discards::register(own, &api, &led);
     standby(own, &api);
     process(own);
     written(&registry)

@@ -201,6 +201,12 @@ pub struct LocalQueue {
     /// The property `timestamp` of the next message, if the leader has that in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head_timestamp: Option<u64>,
+    /// Dead letters, due messages and notifications that wait for a target queue or a route.
+    #[serde(default)]
+    pub deferred: u64,
+    /// Messages dropped since the leader took over, by reason. Reasons without any are left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub discarded: BTreeMap<String, u64>,
     /// Messages that are reserved for other sites.
     pub sites: Vec<SiteShare>,
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_membership::catalog::{Queue, State, Takeover};
 use warren_policy::{Placement, Replicas};
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
-use warren_shard::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer};
+use warren_shard::step::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer};
 
 use crate::Api;
 use crate::local::{DOWN, Told};
@@ -19,6 +19,7 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
     });
     let max_lag = catalog.queue(status.queue).and_then(|queue| queue.assignment.max_lag);
     let trailing = status.lags.iter().map(|(node, lag)| (node_name(catalog, *node), lag_row(lag, max_lag.as_ref())));
+    let discarded = Discard::ALL.into_iter().zip(status.totals.discarded).filter(|(_, count)| *count > 0);
     LocalQueue {
         trailing: trailing.collect(),
         state: status.state.0.to_owned(),
@@ -36,6 +37,8 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
             SoleConsumerRow { node: key.process.node.0, number: key.number, tag, is_exclusive }
         }),
         head_timestamp: status.head_timestamp,
+        deferred: status.deferred,
+        discarded: discarded.map(|(why, count)| (why.as_str().to_owned(), count)).collect(),
         sites: status.sites.into_iter().map(share).collect(),
     }
 }

@@ -97,6 +97,7 @@ pub(super) fn counts(row: &QueueRow, local: &LocalQueue) -> Map<String, Value> {
         "messages_ready": ready, "messages_ready_details": {"rate": growth[0]},
         "messages_unacknowledged": unacked, "messages_unacknowledged_details": {"rate": growth[1]},
         "messages_persistent": messages,
+        "messages_deferred": local.deferred, "messages_discarded": local.discarded,
         "message_bytes": row.bytes, "message_bytes_ready": ready_bytes,
         "message_bytes_unacknowledged": row.bytes - ready_bytes.min(row.bytes), "message_bytes_persistent": row.bytes,
         "head_message_timestamp": head_timestamp,
