@@ -35,6 +35,7 @@ export default function queue(vhost, name) {
     },
     show: (/** @type {any} */ { one, bound, explained, down }) => {
       const stats = one.message_stats;
+      const discarded = one.messages_discarded ?? {};
       const isStream = one.type === 'stream';
       return [
         h(
@@ -58,6 +59,8 @@ export default function queue(vhost, name) {
           tile('Incoming', perSecond(stats.publish_details.rate)),
           tile('Deliver / get', perSecond(stats.deliver_get_details.rate)),
           tile('Consumers', number(one.consumers)),
+          one.messages_deferred > 0 && tile('Deferred', number(one.messages_deferred)),
+          ...Object.keys(discarded).map((reason) => tile(`Discarded: ${reason}`, number(discarded[reason]))),
         ),
         replicaSection(where, name, one, down),
         messages(one, stats),
