@@ -26,7 +26,7 @@ DEB ?= $(CARGO_TARGET_DIR)/debian
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-21s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-23s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: cluster
 cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3)
@@ -46,7 +46,7 @@ deb: build ## Build a Debian package (VERSION=0.2.0-1, DEB=output directory)
 	deploy/debian/build.sh "$(WARREN)" "$(DEB)" $(VERSION)
 
 .PHONY: test
-test: format lint manual rust docs fuzz pika conformance-recorded clients page spring packages drill delivery ## Run everything that CI runs
+test: format lint manual rust docs fuzz pika conformance-recorded authorization clients page spring packages drill delivery ## Run everything that CI runs
 	@echo "test result: ok. everything that make test runs has passed"
 
 .PHONY: format
@@ -123,6 +123,16 @@ conformance-recorded: build ## Compare Warren with the recorded behaviour of Rab
 conformance: build ## Compare with a live RabbitMQ and update the recording (installs rabbitmq-server)
 	@deploy/prerequisites.sh python
 	tests/conformance/run.sh "$(WARREN)" --live
+
+.PHONY: authorization
+authorization: build ## Check every HTTP route and AMQP method for every combination of tags, in own and foreign vhosts
+	@deploy/prerequisites.sh python
+	tests/authorization/run.sh "$(WARREN)"
+
+.PHONY: authorization-recording
+authorization-recording: ## Record RabbitMQ 4.2's results for that test (about 8 minutes; needs micromamba)
+	@deploy/prerequisites.sh python
+	tests/authorization/run.sh --record
 
 .PHONY: clients
 clients: build ## Test third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools
