@@ -7,7 +7,6 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use warren_broker::ports::Broker;
 use warren_membership::catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
 use warren_replication::types::QueueId;
 use warren_shard::step::Totals;

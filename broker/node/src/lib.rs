@@ -239,7 +239,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
 
     let routing = Arc::clone(&node.routes) as Arc<dyn Routing>;
     let queues = Arc::clone(&node) as Arc<dyn QueueAccess>;
-    let longest_properties = settings::message_limits(&config).properties;
+    let longest_properties = settings::message_limits(config).properties;
     let leaders = shards.clone();
     let report = move |reports| leaders.transferred(reports);
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));

@@ -19,8 +19,6 @@ use super::{Channel, Waiting};
 use crate::connection::context::Context;
 use crate::connection::fault::Fault;
 
-/// The header that says how often a message was delivered before.
-
 /// A consumer of this channel.
 #[derive(Debug)]
 pub struct Consumer {

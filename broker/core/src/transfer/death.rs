@@ -380,7 +380,7 @@ mod tests {
                 dead = of(&dead, &queue(hop), reason, &to("", None), TIME);
                 let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
                 let order: Vec<_> = deaths.iter().map(|death| death.get("queue").unwrap()).collect();
-                let latest_first: Vec<_> = (0..=hop).rev().take(length).map(|hop| Value::text(&queue(hop))).collect();
+                let latest_first: Vec<_> = (0..=hop).rev().take(length).map(|hop| Value::text(queue(hop))).collect();
                 assert_eq!(order, latest_first);
                 let expected = first == Reason::Expired && hop + 1 >= length;
                 assert_eq!(is_cycle(&queue(hop + 1), &deaths), expected, "hop {hop} of {length}, {first:?}");
