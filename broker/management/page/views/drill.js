@@ -89,7 +89,7 @@ const found = (report) => [
       ['Out of order', number(report.out_of_order)],
       ['Redelivered', number(report.redelivered)],
       ['Duplicates after a reconnect', number(report.duplicated_by_reconnect)],
-      ['Duplicates after an unclean failover', number(report.duplicated_by_takeover)],
+      ['Duplicates after an unclean takeover', number(report.duplicated_by_takeover)],
       ['Connections lost on unaffected nodes', number(report.steady_connections_lost)],
       ['Connections lost on faulted nodes', number(report.hurt_connections_lost)],
       ['Longest confirm gap on a faulted node', time(report.longest_confirm_gap_of_hurt_client_ms)],
