@@ -133,6 +133,15 @@ class Tenants(unittest.TestCase):
         self.must("DELETE", f"users/{self.user}")
         self.link("shovels", lambda row: "not permitted" in (row["last_error"] or ""))
 
+    def test_an_imported_shovel_belongs_to_the_operator(self):
+        source, target = self.channel(self.other, "from"), self.channel(self.own, "to")
+        parameter = {"component": "shovel", "name": "s"} | shovel(self.other, "from", self.own, "to")
+        self.must("POST", f"definitions/{self.own}", {"parameters": [parameter]})
+        source.basic_publish("", "from", b"x")
+        eventually("the message", lambda: self.ready(target, "to") == 1)
+        # Nodes and commands of earlier releases fail on an unknown field that is null.
+        self.assertNotIn("owner", self.link("shovels", lambda row: True))
+
     def test_a_shovel_is_checked_for_each_exchange(self):
         source, target = self.channel(self.other, "from"), self.channel(self.own, "victim")
         source.queue_bind("from", "amq.fanout")

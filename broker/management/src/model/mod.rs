@@ -378,8 +378,9 @@ pub struct LinkRow {
     /// `dynamic`: defined by a runtime parameter; `static`: defined by the policy file.
     #[serde(rename = "type")]
     pub origin: String,
-    /// The user whose rights it has; `None` if it has the operator's.
-    #[serde(default)]
+    /// The user whose rights it has; `None` if it has the operator's. It is never `null`, because
+    /// earlier releases read unknown fields into `ends`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// The node that runs it.
     pub node: String,
