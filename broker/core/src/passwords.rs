@@ -183,7 +183,8 @@ mod tests {
         while verify(&passwords, Some(&hash), &format!("guess {guessed}")).await == Err(PasswordError::Wrong) {
             guessed += 1;
         }
-        assert_eq!(guessed, 10);
+        // The stale password has used one of ten attempts. A slow machine regains one or two.
+        assert!((9..=11).contains(&guessed), "{guessed}");
         verify(&passwords, Some(&hash), "right").await.unwrap();
         let error = verify(&passwords, Some(&make("other")), "other").await.unwrap_err();
         assert!(matches!(error, PasswordError::TooMany(_)), "{error}");

@@ -408,9 +408,10 @@ async fn policies_are_applied_whole_or_not_at_all() {
     assert_eq!(error.status(), Some(400));
     assert!(error.to_string().contains("\np.toml:2:1: policy[0].name:"), "{error}");
     assert_eq!(status_of(served.ask("watcher", post(good)).await), 401);
-    let policies = served.get("watcher", "/api/policies").await.unwrap();
+    assert_eq!(served.get("watcher", "/api/policies").await.unwrap()["policies"], json!([]));
+    let policies = served.get("boss", "/api/policies").await.unwrap();
     assert_eq!(policies["policies"][0]["name"], "a");
-    let explained = served.get("watcher", "/api/policies/explain?vhost=%2F&queue=orders").await.unwrap();
+    let explained = served.get("boss", "/api/policies/explain?vhost=%2F&queue=orders").await.unwrap();
     assert_eq!(explained["policy"], "a");
 }
 

@@ -248,6 +248,6 @@ mod tests {
             node.alarms.clear();
         }
         let says: Vec<String> = after.since(&before, &cluster.catalog()).into_iter().map(|(_, says)| says).collect();
-        assert_eq!(says, ["here is down", "here: over: disk"]);
+        assert_eq!(says, ["here is down", "here: alarm cleared: disk"]);
     }
 }

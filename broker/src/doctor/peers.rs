@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn clocks_may_differ_a_little() {
-        assert_eq!(clock("b", -900), Finding::ok(CLOCK, "that of b is 0.900 s behind"));
+        assert_eq!(clock("b", -900), Finding::ok(CLOCK, "the clock of b is 0.900 s behind"));
         assert_eq!(clock("b", 61_000).grade, Grade::Warning);
     }
 }

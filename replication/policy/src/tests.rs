@@ -154,7 +154,7 @@ fn multi_active_names_the_other_sites_and_is_for_what_its_scope_says() {
         ("queue", vec![site("b")], "exchanges", "`apply-to`: scope \"queue\" is for queues"),
         ("all", vec![site("b")], "exchanges", "`multi-active.scope`: is \"all\""),
         ("exchange", vec![], "exchanges", "at least one other site"),
-        ("exchange", vec![site("b"), site("b")], "exchanges", "names 'b' twice"),
+        ("exchange", vec![site("b"), site("b")], "exchanges", "lists 'b' twice"),
         ("exchange", vec![site("b")], "queues", "`apply-to`: scope \"exchange\" is for exchanges"),
     ] {
         let error = policy(scope, sites, apply_to).unwrap_err();

@@ -21,6 +21,9 @@ struct Member {
     sent: Option<Share>,
     /// The highest share that its queue may still be using.
     granted: u32,
+    /// Its queue has not yet reported the last share. Until it does, the share stays as it is: reports
+    /// name only a limit, so an old one could otherwise be taken for the answer to an equal, later share.
+    awaits_report: bool,
     held: u32,
     has_backlog: bool,
     /// Its queue ignores shares: it is a stream, or its leader runs an older release. The channel
@@ -119,7 +122,7 @@ impl Shares {
             // Only a leader that enforces shares reports a backlog.
             member.is_unmetered &= !has_backlog;
             if limit == member.limit() {
-                member.granted = limit;
+                (member.granted, member.awaits_report) = (limit, false);
             }
         }
     }
@@ -214,6 +217,8 @@ impl Shares {
                 (limit, member.target) = (0, 0);
             } else if !is_contended {
                 limit = member.target;
+            } else if member.awaits_report {
+                limit = member.limit();
             } else if let Some(free) = free.as_mut().filter(|_| limit < member.target) {
                 limit = u64::from(member.target).min(u64::from(member.occupied()) + *free) as u32;
                 *free -= u64::from(limit.saturating_sub(member.occupied()));
@@ -221,6 +226,7 @@ impl Shares {
             member.granted = member.granted.max(limit);
             let share = Some(Share { limit, is_contended });
             if std::mem::replace(&mut member.sent, share) != share {
+                member.awaits_report = is_contended;
                 changes.push((*consumer, share));
             }
         }

@@ -408,6 +408,8 @@ fn the_notice_follows_the_dead_letter_which_asks_for_no_other() {
     assert_eq!(world.told(), (vec![heard.0], vec![]));
     world.confirm(heard, 3);
     assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+    let unblocked = Moves { queue: source, dead_letter: to(), transfers: Transfers::Unblocked(heard) };
+    world.mover.moves(&world.state, world.now, vec![unblocked]);
     // What was acknowledged is no dead letter.
     world.moves(source, to(), vec![watched(8, Reason::Acknowledged)]);
     assert_eq!(world.told(), (vec![heard.0], vec![]));

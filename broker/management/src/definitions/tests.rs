@@ -60,9 +60,11 @@ async fn what_rabbitmq_exports_comes_out_as_it_went_in() {
     let told = import(&cluster, &given).await;
     assert_eq!(told.mistakes, []);
     let notes: Vec<String> = told.notes.iter().map(ToString::to_string).collect();
-    for about in
-        ["policies[0]: `ha-mode`: copies on up to 2 nodes", "policies[0]: `ha-sync-mode`", "queues[0]: `x-queue-mode`"]
-    {
+    for about in [
+        "policies[0]: `ha-mode`: replicas on up to 2 nodes",
+        "policies[0]: `ha-sync-mode`",
+        "queues[0]: `x-queue-mode`",
+    ] {
         assert!(notes.iter().any(|note| note.contains(about)), "{about}: {notes:#?}");
     }
     let exported = export(&cluster.catalog(), "fake", "3.13.7", None);

@@ -234,7 +234,7 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
             ),
             (
                 "[[policy]]\nname = \"a\"\npattern = \"x\"\nmode = \"primary-backup\"\nprimary-backup = { nodes = [\"a\", \"a\"] }\n",
-                "p.toml:5:20: policy[0].primary-backup.nodes: `primary-backup.nodes`: names 'a' twice",
+                "p.toml:5:20: policy[0].primary-backup.nodes: `primary-backup.nodes`: lists 'a' twice",
             ),
             (
                 "[[policy]]\nname = \"a\"\npattern = \"(\"\nmode = \"mirror\"\n",
