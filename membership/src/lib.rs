@@ -265,11 +265,17 @@ impl Membership {
 
     /// The command in a form that all nodes can read, since they may run different versions.
     fn in_words_of_all(&self, command: Command) -> Result<Command, ProposeError> {
+        let version = self.state().version();
         match command {
             Command::DeclareQueue(declare) => Ok(Command::DeclareQueue(declare.in_first_words())),
-            Command::ApplyPolicies { policies, .. }
-                if policies.iter().map(Policy::version).max() > Some(self.state().version()) =>
-            {
+            Command::DeclareExchange(declare) if declare.kind.version() > version => {
+                Err(ProposeError::Refused(catalog::Refusal::UnknownExchangeType(declare.kind.name().to_owned())))
+            }
+            Command::ApplyPolicies { revision, policies } => {
+                let policies: Vec<Policy> = policies.into_iter().map(|policy| policy.for_version(version)).collect();
+                if policies.iter().all(|policy| policy.version() <= version) {
+                    return Ok(Command::ApplyPolicies { revision, policies });
+                }
                 let text = "these policies use features that some nodes do not support: apply them after all nodes are \
                  upgraded";
                 Err(ProposeError::Unavailable(text.to_owned()))

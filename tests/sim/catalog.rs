@@ -274,6 +274,7 @@ impl Catalog {
             max_age: None,
             consumer_timeout: None,
             delayed_retry: Default::default(),
+            keeps_dead_letters: false,
             trace: false,
             prepared: None,
         };

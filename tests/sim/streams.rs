@@ -64,7 +64,7 @@ impl Reader {
                 no_ack: false,
                 exclusive: false,
                 priority: 0,
-                reading: Some(Reading { from: self.from, unacked: 0 }),
+                reading: Some(Reading { from: self.from, unacked: 0, filter: None }),
                 site: None,
                 standing: Default::default(),
                 share: None,

@@ -102,6 +102,8 @@ pub struct ConsumerReport {
     pub exclusive: bool,
     /// Its prefetch limit; 0 means none.
     pub prefetch: u32,
+    /// How long it may hold a delivery; zero means no limit.
+    pub timeout: std::time::Duration,
     /// The arguments of its `basic.consume`.
     pub arguments: FieldTable,
 }

@@ -11,7 +11,8 @@
 //!   recognize each other; `vhosts.rs`: metadata of virtual hosts
 //! - `standby.rs`: whether this site is the active one or a standby
 //! - `authorization.rs`: the one place that decides who may do what; `owned.rs`: the owners of links
-//! - `operations`: what users do to exchanges, queues and bindings
+//! - `operations`: what users do to exchanges, queues and bindings; `consumer_timeout.rs`: how long
+//!   they may hold a delivery; `history.rs`: what a new binding to a recent-history exchange gets
 //! - `routing`: from an exchange to queues; `delivery.rs`: a stored message as readers see it;
 //!   `arguments.rs`: conversion of field tables
 //! - `shard`: the queues' threads and their disk; `peer`: links to the other nodes; `direct.rs`:
@@ -29,6 +30,7 @@ pub mod authorization;
 pub mod backup;
 pub mod batch;
 pub mod clients;
+pub mod consumer_timeout;
 pub mod delivery;
 pub mod descriptors;
 pub mod direct;
@@ -36,6 +38,7 @@ pub mod events;
 pub mod firehose;
 mod first_death;
 pub mod hashes;
+pub mod history;
 pub mod identity;
 pub mod local_channel;
 pub mod local_publish;

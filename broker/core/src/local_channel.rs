@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
-use warren_queue_messages::{Closing, ConsumerKey};
+use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, ReadFrom, Reading, Standing};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId, RESTORES, Session};
 use warren_shard::step::{Local, ToChannel};
@@ -190,6 +191,38 @@ impl LocalChannel {
             got.extend(answer.await.ok_or(Gone)??);
         }
         Ok(got)
+    }
+
+    /// Reads at least one and at most `most` messages of a stream. Waits if there is none yet.
+    ///
+    /// # Errors
+    /// The stream is gone.
+    pub async fn read(&mut self, stream: QueueId, from: ReadFrom, most: u32) -> Result<Vec<(Offset, Message)>, Gone> {
+        let number = REQUESTS | next();
+        let Session { process, connection, channel, .. } = self.session;
+        let key = ConsumerKey { process, connection, channel, number };
+        let spec = ConsumerSpec {
+            key,
+            tag: Bytes::new(),
+            prefetch: most,
+            no_ack: false,
+            exclusive: false,
+            priority: 0,
+            reading: Some(Reading { from, unacked: 0, filter: None }),
+            site: None,
+            standing: Standing::default(),
+            share: None,
+        };
+        self.queues.insert(stream);
+        self.broker.submit(vec![(stream, Local::Consume { spec, cancel_on_failover: false })]);
+        let answer = self.next(|event| match event {
+            ToChannel::Read { consumer, messages, .. } if *consumer == number => Some(Ok(messages.clone())),
+            ToChannel::Cancelled { consumer: of } | ToChannel::Gone { request: of } if *of == number => Some(Err(Gone)),
+            _ => None,
+        });
+        let messages = answer.await.ok_or(Gone)?;
+        self.broker.submit(vec![(stream, Local::Cancel(key))]);
+        messages
     }
 
     /// Deletes all ready messages and returns their number.

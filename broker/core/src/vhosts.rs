@@ -49,7 +49,11 @@ fn key(vhost: &str) -> ParameterKey {
 /// Adds the virtual host's default queue type to a declaration that names none. As in RabbitMQ,
 /// only durable queues that are neither exclusive nor auto-delete get it.
 #[must_use]
-pub(crate) fn with_default_type(catalog: &State, mut declare: DeclareQueue) -> DeclareQueue {
+pub fn with_default_type(catalog: &State, mut declare: DeclareQueue) -> DeclareQueue {
+    // Some versions of RabbitMQ export this word for a queue without a type.
+    if declare.arguments.get(QUEUE_TYPE).and_then(Value::as_str) == Some("undefined") {
+        declare.arguments.remove(QUEUE_TYPE);
+    }
     let lasts = declare.durable && !declare.exclusive && !declare.auto_delete;
     if lasts && !declare.arguments.contains_key(QUEUE_TYPE) {
         let kind = Metadata::of(catalog, &declare.vhost).default_queue_type;

@@ -85,7 +85,8 @@ fn shovels(cluster: &str, catalog: &State, found: &mut Found) {
 /// The links that policies define for queues and exchanges.
 fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
     let policies = catalog.policies();
-    for (_, queue) in catalog.queues().filter(|(_, queue)| queue.exclusive.is_none()) {
+    for (_, queue) in catalog.queues().filter(|(_, queue)| queue.exclusive.is_none() && queue.waiting_room_of.is_none())
+    {
         let Some(link) = policies.queue_link(queue) else { continue };
         let here = Here { cluster, vhost: &queue.vhost };
         let what = format!("queue '{}'", queue.name);

@@ -1,6 +1,8 @@
 //! Bindings, and the properties keys by which RabbitMQ's API tells several bindings between the
 //! same source and destination apart.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -8,7 +10,9 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use warren_broker::history;
 use warren_broker::operations::Operations;
+use warren_broker::ports::Broker;
 use warren_membership::catalog::{Arguments, Bind, Binding, Destination, DestinationName, State};
 
 use super::access::User;
@@ -204,7 +208,8 @@ pub(super) async fn declare(api: &Api, user: &User, bind: Bind) -> Result<(), Ap
         Operations { catalog: &catalog, access: &access, owner: bind.owner }.bind(bind)?
     };
     if let Some(command) = change {
-        api.cluster.propose(&user.name, command).await?;
+        let broker: Arc<dyn Broker> = api.cluster.clone();
+        history::propose(&broker, &user.name, command).await?;
     }
     Ok(())
 }

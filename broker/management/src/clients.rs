@@ -302,11 +302,12 @@ fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerRepo
         Some(number) if *number == Some(report.number) => (true, "single_active"),
         Some(_) => (false, "waiting"),
     };
+    let timeout = u64::try_from(report.timeout.as_millis()).unwrap_or(u64::MAX);
     let queue = catalog.queue(report.queue).map_or("", |queue| queue.name.as_str());
     json!({
         "consumer_tag": report.tag, "ack_required": report.acks, "exclusive": report.exclusive,
         "prefetch_count": report.prefetch, "arguments": shown(&from_wire(&report.arguments)),
-        "active": is_active, "activity_status": activity, "consumer_timeout": null,
+        "active": is_active, "activity_status": activity, "consumer_timeout": timeout,
         "queue": {"name": queue, "vhost": vhost}, "channel_details": channel,
     })
 }

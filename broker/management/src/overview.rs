@@ -104,7 +104,11 @@ pub(super) fn exchange_types() -> Value {
         ("topic", "AMQP topic exchange, as per the AMQP specification"),
         ("x-consistent-hash", "Consistent hash exchange"),
         ("x-delayed-message", "Delayed message exchange"),
+        ("x-local-random", "Local random exchange"),
+        ("x-message-deduplication", "Message deduplication exchange"),
+        ("x-modulus-hash", "Modulus hash exchange"),
         ("x-random", "Random exchange"),
+        ("x-recent-history", "Recent history exchange"),
     ];
     known.into_iter().map(|(name, says)| json!({"name": name, "description": says, "enabled": true})).collect()
 }

@@ -84,7 +84,9 @@ impl Definitions {
         };
         let caps = operator.as_ref().and_then(|name| self.operators.get(&key(name)));
         for (cap, value) in caps.into_iter().flatten() {
-            let lower = |own: &Value| own.as_i64().zip(value.as_i64()).is_some_and(|(own, cap)| own <= cap);
+            // A negative limit means none, and so is the highest.
+            let rank = |limit: &Value| limit.as_i64().map(i64::cast_unsigned);
+            let lower = |own: &Value| rank(own).zip(rank(value)).is_some_and(|(own, cap)| own <= cap);
             if !definition.get(cap).is_some_and(lower) {
                 definition.insert(cap.clone(), value.clone());
             }
@@ -107,7 +109,8 @@ fn definition(catalog: &State, policy: &Policy) -> Map<String, Value> {
     let written = catalog.parameters().get(&key(&policy.vhost, &policy.name, policy.operator));
     let written = written.and_then(|text| serde_json::from_str::<Map<String, Value>>(text).ok());
     let is_in_force = |written: &Map<String, Value>| {
-        compile(&policy.vhost, &policy.name, policy.operator, written).is_ok_and(|compiled| compiled == *policy)
+        compile(&policy.vhost, &policy.name, policy.operator, written)
+            .is_ok_and(|compiled| compiled.for_version(catalog.version()) == *policy)
     };
     match written.filter(is_in_force).and_then(|mut written| written.remove("definition")) {
         Some(Value::Object(definition)) => definition,
@@ -300,6 +303,7 @@ pub(super) async fn change<T>(api: &Api, by: &str, mut how: impl FnMut(&mut Vec<
             let catalog = api.cluster.catalog();
             let mut policies: Vec<Policy> = catalog.policies().iter().cloned().collect();
             let result = how(&mut policies);
+            let policies: Vec<_> = policies.into_iter().map(|policy| policy.for_version(catalog.version())).collect();
             if let Some(policy) = policies.iter().find(|policy| policy.version() > catalog.version()) {
                 let reason = "requires all nodes to run this version of Warren";
                 return Err(ApiError::bad_request(format!("policy '{}' {reason}", policy.name)));

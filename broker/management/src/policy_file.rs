@@ -89,6 +89,7 @@ fn definition(policy: &Policy) -> Vec<String> {
     }
     definition.extend(policy.link.as_ref().map(Link::explain));
     definition.extend(policy.limits.listed().iter().map(|(key, value)| format!("{key} {value}")));
+    definition.extend(policy.keeps_dead_letters.then(|| "dead-letter-strategy at-least-once".to_owned()));
     definition.extend(policy.alternate_exchange.as_ref().map(|name| format!("alternate-exchange {name}")));
     definition.extend(policy.max_age.map(|age| format!("max-age {age} ms")));
     definition.extend(policy.consumer_timeout.map(|timeout| format!("consumer-timeout {timeout} ms")));

@@ -46,7 +46,7 @@ type Single = Path<(String, String, String)>;
 fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> Result<(QueueId, Option<NodeId>), ApiError> {
     let catalog = api.cluster.catalog();
     let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
-    let room = found.waiting_room.ok_or_else(|| not_delayed(exchange))?;
+    let room = found.delay_queue().ok_or_else(|| not_delayed(exchange))?;
     let access = user.access(vhost);
     access.check(&catalog, Verb::Read, &access.exchange(exchange)).map_err(|error| refusal(&error.to_string()))?;
     let leader = catalog.queue(room).and_then(|queue| queue.assignment.leader);
@@ -182,7 +182,7 @@ async fn change(
     {
         let catalog = api.cluster.catalog();
         let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
-        if found.waiting_room.is_none() {
+        if found.delay_queue().is_none() {
             return Err(not_delayed(exchange));
         }
     }

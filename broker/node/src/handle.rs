@@ -302,7 +302,7 @@ impl Cluster for Node {
         let (to, octets) = mpsc::channel(READ_AHEAD);
         let wanted = {
             let state = self.membership.state();
-            let is_room = |queue| state.queue(queue).is_some_and(|queue| queue.waiting_room_of.is_some());
+            let is_room = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
             queues.into_iter().map(|queue| Wanted { queue, is_room: is_room(queue) }).collect::<Vec<_>>()
         };
         let database = Arc::clone(&self.database);

@@ -177,7 +177,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         catalog: Arc::new(Proposals::new(membership.clone(), Arc::clone(&events))),
         transfers,
     })?;
-    let routes = Arc::new(Routes::default());
+    let routes = Arc::new(Routes::of_node(membership.process().node));
     let (blocked, is_blocked) = watch::channel(None);
     let (measured, resources) = watch::channel(Resources::default());
     let (out_of_force, policy_file) = watch::channel(None);

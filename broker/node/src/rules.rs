@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::standby;
-use warren_membership::catalog::{Arguments, Queue, State, Value, streams};
+use warren_membership::catalog::{Arguments, Queue, State, Value, history, streams};
 use warren_policy::{DelayedRetry, Limits, measure};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Retry, Rules};
 
@@ -15,12 +15,17 @@ const VALUES: u32 = 1_000_000;
 const FOREVER: u64 = 100 * 365 * 86_400_000;
 /// RabbitMQ 4's default delivery limit. Where RabbitMQ drops the message, Warren moves it to the back.
 const RETURNS_IN_PLACE: u32 = 20;
+const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
     let standby = standby::is_passive(state);
-    if queue.waiting_room_of.is_some() {
+    if queue.is_history() {
+        let history_length = Some(history::length(&queue.arguments));
+        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, standby, ..Rules::default() });
+    }
+    if queue.is_delay_queue() {
         return Arc::new(Rules { kind: Kind::Delayed, reschedules: state.reschedules(), standby, ..Rules::default() });
     }
     let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
@@ -28,12 +33,16 @@ pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
         let known = Deduplicate { window: once.ttl.unwrap_or(FOREVER), values: once.size };
         Once { exchange: text(once.exchange), by: text(once.by), known }
     });
+    let mut rules = compile(&queue.arguments, &queue.plan.limits, state.policies().max_age(queue));
+    if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
+        dead_letter.at_least_once = state.policies().keeps_dead_letters(queue);
+    }
     Arc::new(Rules {
         once: once.collect(),
         standby,
         traced: state.policies().traces(queue),
         retry: retry(&state.policies().delayed_retry(queue)),
-        ..compile(&queue.arguments, &queue.plan.limits, state.policies().max_age(queue))
+        ..rules
     })
 }
 
@@ -63,7 +72,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
     let delivery_limit = delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
     let routing_key = text("x-dead-letter-routing-key").or_else(|| policy_text(&policy.dead_letter_routing_key));
     let exchange = text("x-dead-letter-exchange").or_else(|| policy_text(&policy.dead_letter_exchange));
-    let at_least_once = word("x-dead-letter-strategy") == Some("at-least-once");
+    let at_least_once = word(STRATEGY) == Some("at-least-once");
     Rules {
         kind,
         message_ttl: lower("x-message-ttl", policy.message_ttl),
@@ -78,6 +87,8 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         dead_letter: exchange.map(|exchange| DeadLetter { exchange, routing_key, at_least_once }),
         max_priority: number("x-max-priority").map_or(0, |priority| u8::try_from(priority).unwrap_or(u8::MAX)),
         single_active: flag("x-single-active-consumer"),
+        two_priorities: quorum,
+        preempts: quorum,
         shared: quorum,
         delivery_limit,
         max_returns_in_place: (quorum && delivery_limit.is_none()).then_some(RETURNS_IN_PLACE),
@@ -87,6 +98,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
             values: number("x-cache-size").and_then(|n| u32::try_from(n).ok()).unwrap_or(VALUES),
         }),
         releases_keys: flag("x-message-deduplication") && number("x-cache-ttl").is_none(),
+        history_length: None,
         once: Vec::new(),
         traced: false,
         standby: false,
@@ -126,9 +138,17 @@ mod tests {
         ]);
         assert_eq!(
             of_arguments(&quorum),
-            Rules { shared: true, delivery_limit: Some(3), counted: true, ..Rules::default() }
+            Rules {
+                shared: true,
+                two_priorities: true,
+                preempts: true,
+                delivery_limit: Some(3),
+                counted: true,
+                ..Rules::default()
+            }
         );
-        let unlimited = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
+        let mut unlimited = quorum;
+        unlimited.insert("x-delivery-limit".to_owned(), Value::I32(-1));
         assert_eq!(of_arguments(&unlimited).max_returns_in_place, Some(20));
         let mut deduplicating = Arguments::from([("x-message-deduplication".to_owned(), Value::Bool(true))]);
         assert!(of_arguments(&deduplicating).releases_keys);

@@ -119,6 +119,8 @@ pub(crate) struct Consumers<K> {
     shared: bool,
     /// Single active consumer: only one is served, and the next one only when that has left.
     single: bool,
+    /// See [`Rules::preempts`].
+    preempts: bool,
     active: Option<u32>,
     /// All attached consumers, in the order in which they would become the active one.
     heirs: BTreeSet<(Reverse<i32>, u64, u32)>,
@@ -140,6 +142,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             exclusive: None,
             shared: false,
             single: false,
+            preempts: false,
             active: None,
             heirs: BTreeSet::new(),
             next_order: 0,
@@ -335,6 +338,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     pub(crate) fn adopt(&mut self, rules: &Rules) {
         self.single = rules.single_active;
+        self.preempts = rules.preempts;
         self.shared = rules.shared;
     }
 
@@ -343,6 +347,25 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(crate) fn succeed_active(&mut self) {
         if self.single && self.active.is_none() {
             self.activate(self.heirs.first().map(|(.., slot)| *slot));
+        }
+        self.preempt();
+    }
+
+    /// The reachable consumer that is to replace the active one because its priority is higher.
+    fn challenger(&self) -> Option<u32> {
+        let consumer = |slot: u32| self.get(slot)?.consumer.as_ref();
+        let priority = consumer(self.active.filter(|_| self.preempts)?)?.options.priority;
+        let higher = self.heirs.iter().take_while(|(other, ..)| other.0 > priority);
+        higher.map(|(.., slot)| *slot).find(|slot| consumer(*slot).is_some_and(|other| !other.suspended))
+    }
+
+    /// Activates the challenger when the active consumer holds no more messages, so that two
+    /// consumers never work at the same time.
+    fn preempt(&mut self) {
+        if let Some(challenger) = self.challenger()
+            && self.active.and_then(|slot| self.get(slot)).is_some_and(|holder| holder.named == 0)
+        {
+            self.activate(Some(challenger));
         }
     }
 
@@ -388,6 +411,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             Some((was_active, Reverse(consumer.options.priority), consumer.order, slot))
         });
         self.activate(candidates.min().map(|(.., slot)| slot));
+        self.preempt();
     }
 
     pub(crate) fn set_share(&mut self, key: &K, share: Option<u32>) {
@@ -429,7 +453,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(crate) fn front(&self) -> Option<u32> {
         if self.single {
             let has_room = |slot: &u32| self.get(*slot)?.consumer.as_ref()?.ticket;
-            return self.active.filter(|slot| has_room(slot).is_some());
+            return self.active.filter(|slot| has_room(slot).is_some() && self.challenger().is_none());
         }
         self.rotation.values().find_map(Line::front)
     }
@@ -470,6 +494,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             holder.named = holder.named.saturating_sub(1);
         }
         self.forget_if_idle(slot);
+        self.preempt();
     }
 
     fn forget_if_idle(&mut self, slot: u32) {

@@ -1,5 +1,6 @@
 //! The ready messages, with a lane for each priority. Lanes of higher priority come first; within a
-//! lane, the oldest message comes first. A plain queue has one lane.
+//! lane, the oldest message comes first. A plain queue has one lane. A quorum queue has two, and gives
+//! every third delivery to the older of their first messages.
 
 use std::ops::Range;
 
@@ -9,14 +10,19 @@ use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
 
 use crate::requeued::Requeued;
+use crate::rules::Rules;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lanes {
     /// One lane for each priority; at least one.
     lanes: Vec<RangeSet>,
-    /// Messages of the lowest lane that were moved to its back. They are not in `lanes`.
+    /// Messages that were moved to the back of the lowest lane. They are not in `lanes`.
     requeued: Option<Box<Requeued>>,
     len: u64,
+    /// The offset after the newest message that was ever ready.
+    end: u64,
+    /// See [`Rules::two_priorities`].
+    is_fair: bool,
     bodies: Option<Bodies>,
 }
 
@@ -39,11 +45,16 @@ impl Bodies {
 
 impl Default for Lanes {
     fn default() -> Self {
-        Self { lanes: vec![RangeSet::default()], requeued: None, len: 0, bodies: None }
+        Self::new(0)
     }
 }
 
 impl Lanes {
+    /// Empty lanes of a queue whose next message has this offset.
+    pub(crate) fn new(end: u64) -> Self {
+        Self { lanes: vec![RangeSet::default()], requeued: None, len: 0, end, is_fair: false, bodies: None }
+    }
+
     /// Adds lanes for priorities up to this one. Existing messages stay in their lanes.
     pub(crate) fn up_to(&mut self, priority: u8) {
         let lanes = usize::from(priority) + 1;
@@ -52,10 +63,12 @@ impl Lanes {
         }
     }
 
-    /// Starts or stops counting the bytes of bodies.
-    pub(crate) fn count_bodies(&mut self, count: bool) {
-        if count != self.bodies.is_some() {
-            self.bodies = count.then(Bodies::default);
+    /// Adds missing lanes, and starts or stops counting the bytes of bodies.
+    pub(crate) fn adopt(&mut self, rules: &Rules) {
+        self.is_fair = rules.two_priorities;
+        self.up_to(if self.is_fair { 1 } else { rules.max_priority });
+        if rules.max_bytes.is_some() != self.bodies.is_some() {
+            self.bodies = rules.max_bytes.map(|_| Bodies::default());
         }
     }
 
@@ -104,23 +117,29 @@ impl Lanes {
         self.requeued.iter().flat_map(move |requeued| requeued.offsets_from(offset))
     }
 
-    /// The first message that was moved to the back, if it is the next in order of delivery.
-    fn requeued_head(&self) -> Option<u64> {
-        let requeued = self.requeued.as_ref()?;
-        let (lowest, higher) = self.lanes.split_first()?;
-        requeued.before(lowest.first()).filter(|_| higher.iter().all(RangeSet::is_empty))
-    }
-
-    /// Moves a ready message of the lowest lane behind all messages below the offset `next`.
+    /// Moves a ready message behind all messages below the offset `next`. It loses its priority.
     pub(crate) fn move_to_back(&mut self, offset: u64, next: u64) {
-        if self.lanes[0].remove_one(offset) {
+        if self.lanes.iter_mut().any(|lane| lane.remove_one(offset)) {
             self.requeued.get_or_insert_default().push(offset, next);
         }
     }
 
     /// The next message in order of delivery.
     pub(crate) fn head(&self) -> Option<u64> {
-        self.requeued_head().or_else(|| self.lanes.iter().rev().find_map(RangeSet::first))
+        self.next().map(|(offset, _)| offset)
+    }
+
+    /// The next message with its lane, or with `None` if it was moved to the back.
+    fn next(&self) -> Option<(u64, Option<usize>)> {
+        let first = self.lanes[0].first();
+        let requeued = self.requeued.as_ref().and_then(|requeued| requeued.before(first));
+        let lowest = requeued.map(|offset| (offset, None)).or(first.map(|offset| (offset, Some(0))));
+        let mut higher = self.lanes.iter().enumerate().skip(1).rev();
+        let Some(highest) = higher.find_map(|(nth, lane)| Some((lane.first()?, Some(nth)))) else { return lowest };
+        // The turn follows from the number of messages that are no longer ready. Unlike a counter of
+        // deliveries, that number is the same on the next leader.
+        let is_turn_of_oldest = self.is_fair && (self.end - self.len) % 3 == 2;
+        lowest.filter(|(offset, _)| is_turn_of_oldest && *offset < highest.0).or(Some(highest))
     }
 
     /// The lowest offset.
@@ -140,18 +159,17 @@ impl Lanes {
 
     /// Removes the next message, and returns it with its lane.
     pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {
-        if let Some(offset) = self.requeued_head() {
-            return self.remove(offset).map(|lane| (offset, lane));
-        }
-        let (priority, lane) = self.lanes.iter_mut().enumerate().rev().find(|(_, lane)| !lane.is_empty())?;
-        let offset = lane.pop_first()?;
+        let (offset, lane) = self.next()?;
+        let Some(lane) = lane else { return self.remove(offset).map(|lane| (offset, lane)) };
+        self.lanes[lane].pop_first();
         self.left(offset);
-        Some((offset, priority as u8))
+        Some((offset, lane as u8))
     }
 
     /// Adds one message.
     pub(crate) fn insert(&mut self, offset: u64, lane: u8) {
         let last = self.lanes.len() - 1;
+        self.end = self.end.max(offset + 1);
         if self.lanes[usize::from(lane).min(last)].insert_one(offset) {
             self.len += 1;
             if let Some(bodies) = &mut self.bodies {
@@ -163,6 +181,7 @@ impl Lanes {
     /// Adds messages without priority, whose body sizes are not counted.
     pub(crate) fn insert_range(&mut self, range: Range<u64>) {
         let before = self.lanes[0].len();
+        self.end = self.end.max(range.end);
         self.lanes[0].insert(range);
         self.len += self.lanes[0].len() - before;
     }

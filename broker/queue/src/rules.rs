@@ -21,14 +21,21 @@ pub struct Rules {
     /// `x-max-length-bytes`: the most bytes in the bodies of ready messages. For a stream, of its
     /// log.
     pub max_bytes: Option<u64>,
+    /// The number of messages that a stream retains, if it is the history of an exchange.
+    pub history_length: Option<u64>,
     /// What happens when a length limit is exceeded.
     pub overflow: Overflow,
     /// Where messages go that are rejected, expired, over a length limit, or delivered too often.
     pub dead_letter: Option<DeadLetter>,
     /// `x-max-priority`: 0 = no priorities.
     pub max_priority: u8,
+    /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three
+    /// deliveries.
+    pub two_priorities: bool,
     /// `x-single-active-consumer`.
     pub single_active: bool,
+    /// A consumer with a higher priority replaces the single active consumer, as in a quorum queue.
+    pub preempts: bool,
     /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like
     /// any other.
     pub shared: bool,

@@ -93,6 +93,16 @@ pub(super) fn queue_type(arguments: &Arguments) -> QueueType {
     }
 }
 
+/// The number of replicas that a quorum queue or a stream asks for.
+pub(super) fn group_size(arguments: &Arguments) -> Option<u32> {
+    let key = match queue_type(arguments) {
+        QueueType::Classic => return None,
+        QueueType::Quorum => "x-quorum-initial-group-size",
+        QueueType::Stream => "x-initial-cluster-size",
+    };
+    arguments.get(key).and_then(Value::as_integer).map(|size| u32::try_from(size).unwrap_or(u32::MAX))
+}
+
 /// Whether the arguments ask for a leader on the client's node (`true`) or for balanced leaders
 /// (`false`); `None` if they do not say.
 pub(super) fn client_local(arguments: &Arguments) -> Option<bool> {

@@ -14,7 +14,8 @@ use super::topology::{Binding, Destination, Vhost};
 impl State {
     pub(super) fn bind(&mut self, bind: &Bind, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let (kind, binding) = self.check_bind(bind)?;
-        kinds::check_binding(kind, &bind.routing_key, &bind.arguments)?;
+        let queue = if let Destination::Queue(id) = binding.destination { self.queue(id) } else { None };
+        kinds::check_binding(kind, &bind.routing_key, &bind.arguments, queue)?;
         let Some(vhost) = self.vhosts.get_mut(&bind.vhost) else { return Ok(Outcome::Done) };
         let Some(exchange) = vhost.exchanges.get_mut(&bind.exchange) else { return Ok(Outcome::Done) };
         if !exchange.bindings.insert(binding.clone()) {

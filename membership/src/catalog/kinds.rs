@@ -3,9 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::deduplication;
+use super::queues::Queue;
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
+use super::{deduplication, history};
 
 /// The type of an exchange: how it routes messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -26,6 +27,12 @@ pub enum ExchangeKind {
     Delayed,
     /// To all bindings, but only one message for each value of a header.
     Deduplicating,
+    /// To one queue on the publisher's node, chosen at random.
+    LocalRandom,
+    /// To one destination, chosen by the hash of the routing key modulo their number.
+    ModulusHash,
+    /// To all bindings. A new binding also gets the latest messages.
+    RecentHistory,
 }
 
 /// The argument with the type by whose rules a delayed-message exchange routes.
@@ -51,7 +58,7 @@ pub enum HashOn {
 }
 
 impl ExchangeKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
         Self::Direct,
         Self::Fanout,
         Self::Topic,
@@ -60,6 +67,9 @@ impl ExchangeKind {
         Self::Random,
         Self::Delayed,
         Self::Deduplicating,
+        Self::LocalRandom,
+        Self::ModulusHash,
+        Self::RecentHistory,
     ];
 
     /// The name that clients use.
@@ -74,7 +84,16 @@ impl ExchangeKind {
             Self::Random => "x-random",
             Self::Delayed => "x-delayed-message",
             Self::Deduplicating => "x-message-deduplication",
+            Self::LocalRandom => "x-local-random",
+            Self::ModulusHash => "x-modulus-hash",
+            Self::RecentHistory => "x-recent-history",
         }
+    }
+
+    /// The catalog version that introduced this type.
+    #[must_use]
+    pub const fn version(self) -> u32 {
+        if matches!(self, Self::LocalRandom | Self::ModulusHash | Self::RecentHistory) { 8 } else { 0 }
     }
 
     /// Finds the type by the name that clients use.
@@ -112,12 +131,19 @@ impl HashOn {
 }
 
 /// Checks the arguments of a new exchange of this type.
-pub(super) fn check_exchange(resource: &Resource, kind: ExchangeKind, arguments: &Arguments) -> Result<(), Refusal> {
+pub(super) fn check_exchange(
+    resource: &Resource,
+    kind: ExchangeKind,
+    arguments: &Arguments,
+    version: u32,
+) -> Result<(), Refusal> {
     if let Some(other) = arguments.get("alternate-exchange").filter(|value| !matches!(value, Value::Text(_))) {
         let kind = other.kind();
         return Err(Refusal::Argument(format!("invalid type '{kind}' for arg 'alternate-exchange' in {resource}")));
     }
     match kind {
+        _ if kind.version() > version => Err(Refusal::UnknownExchangeType(kind.name().to_owned())),
+        ExchangeKind::RecentHistory => history::check(arguments),
         ExchangeKind::ConsistentHash => check_hash(arguments),
         ExchangeKind::Deduplicating => deduplication::check(arguments),
         ExchangeKind::Delayed => match arguments.get(DELAYED_TYPE) {
@@ -128,7 +154,13 @@ pub(super) fn check_exchange(resource: &Resource, kind: ExchangeKind, arguments:
                 let text = String::from_utf8_lossy(text);
                 let inner =
                     ExchangeKind::parse(&text).ok_or_else(|| Refusal::UnknownExchangeType(text.into_owned()))?;
-                check_exchange(resource, inner, arguments)
+                check_exchange(resource, inner, arguments, version)?;
+                if inner == ExchangeKind::RecentHistory {
+                    // An exchange has only one hidden queue.
+                    let text = "Invalid argument, 'x-recent-history' can't be used for 'x-delayed-type'";
+                    return Err(Refusal::Argument(text.to_owned()));
+                }
+                Ok(())
             }
             _ => Err(Refusal::Argument(
                 "Invalid argument, 'x-delayed-type' must be an existing exchange type".to_owned(),
@@ -154,13 +186,29 @@ fn check_hash(arguments: &Arguments) -> Result<(), Refusal> {
     }
 }
 
-/// Checks a new binding of an exchange that routes as this type.
-pub(super) fn check_binding(kind: ExchangeKind, routing_key: &str, arguments: &Arguments) -> Result<(), Refusal> {
+/// Checks a new binding of an exchange that routes as this type. `queue` is the destination, unless
+/// that is an exchange.
+pub(super) fn check_binding(
+    kind: ExchangeKind,
+    routing_key: &str,
+    arguments: &Arguments,
+    queue: Option<&Queue>,
+) -> Result<(), Refusal> {
     match kind {
+        ExchangeKind::LocalRandom => check_local_binding(routing_key, queue),
         ExchangeKind::Headers => check_headers_binding(arguments),
         ExchangeKind::ConsistentHash => hash_weight(routing_key).map(drop),
         _ => Ok(()),
     }
+}
+
+fn check_local_binding(routing_key: &str, queue: Option<&Queue>) -> Result<(), Refusal> {
+    Err(Refusal::Argument(match queue {
+        _ if !routing_key.is_empty() => format!("Non empty binding '{routing_key}' key not permitted"),
+        None => "Destination not found".to_owned(),
+        Some(queue) if queue.is_classic() => return Ok(()),
+        Some(queue) => format!("Queue type rabbit_{}_queue not valid for this exchange type", queue.kind().name()),
+    }))
 }
 
 /// The weight that is the binding key of a consistent-hash exchange.

@@ -6,7 +6,7 @@
 //! - `nodes.rs`: the nodes of the cluster
 //! - `users.rs`: users and their permissions; `limits.rs`: the limits of vhosts and users
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`:
-//!   de-duplicating exchanges; `bindings.rs`: bindings
+//!   de-duplicating exchanges; `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
 //! - `sharing.rs`: one copy in memory of what queues have alike
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
@@ -35,6 +35,7 @@ pub mod command;
 mod deduplication;
 mod groups;
 mod handover;
+pub mod history;
 mod invariants;
 pub mod kinds;
 pub mod limits;

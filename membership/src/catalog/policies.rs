@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{ApplyTo, Group, Leaders, Link, MinInSync, Placement, Plan, Policy, PrimaryBackup, QueueType};
+use warren_policy::{
+    ApplyTo, Group, Leaders, Link, MinInSync, Placement, Plan, Policy, PrimaryBackup, QueueType, Replicas,
+};
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::State;
 use super::arguments;
-use super::command::{Change, Outcome};
+use super::command::{Change, DeclareQueue, Outcome};
 use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::queues::Queue;
@@ -107,11 +109,14 @@ impl Policies {
         (kind == QueueType::Stream).then(|| of_stream(queue)).flatten()
     }
 
-    /// For how many milliseconds clients may hold a delivery of the queue without acknowledging it,
-    /// if its policy limits that.
+    /// Whether the queue's policy sets `dead-letter-strategy` to `at-least-once`. As in RabbitMQ, the
+    /// key applies to quorum queues only.
     #[must_use]
-    pub fn consumer_timeout(&self, queue: &Queue) -> Option<u64> {
-        self.matching(&queue.vhost, &queue.name, queue.kind()).next()?.consumer_timeout
+    pub fn keeps_dead_letters(&self, queue: &Queue) -> bool {
+        let matching = || self.matching(&queue.vhost, &queue.name, QueueType::Quorum).next();
+        self.iter().any(|policy| policy.keeps_dead_letters)
+            && queue.kind() == QueueType::Quorum
+            && matching().is_some_and(|policy| policy.keeps_dead_letters)
     }
 
     /// Whether the queue's policy traces its messages.
@@ -119,12 +124,6 @@ impl Policies {
     pub fn traces(&self, queue: &Queue) -> bool {
         self.iter().any(|policy| policy.trace)
             && self.matching(&queue.vhost, &queue.name, queue.kind()).next().is_some_and(|policy| policy.trace)
-    }
-
-    /// The longest consumer timeout of all policies, if any has one.
-    #[must_use]
-    pub fn longest_consumer_timeout(&self) -> Option<u64> {
-        self.iter().filter_map(|policy| policy.consumer_timeout).max()
     }
 
     /// Whether any policy has a link.
@@ -175,22 +174,17 @@ impl Policies {
 }
 
 impl State {
-    /// The plan of a queue: from its policy, or the default plan.
-    pub(super) fn plan_of(
-        &self,
-        vhost: &str,
-        name: &str,
-        durable: bool,
-        exclusive: bool,
-        arguments: &Arguments,
-    ) -> Arc<Plan> {
-        Arc::new(plan(&self.policies, vhost, name, durable, exclusive, arguments))
+    /// The plan of a new queue: from its policy, or the default plan.
+    pub(super) fn first_plan(&self, declare: &DeclareQueue) -> Arc<Plan> {
+        let DeclareQueue { vhost, name, durable, exclusive, arguments, .. } = declare;
+        let size = arguments::group_size(arguments).filter(|_| self.has_group_sizes());
+        Arc::new(plan(&self.policies, vhost, name, *durable, *exclusive, arguments, size))
     }
 
     /// The plan that a queue would have under other policies.
     #[must_use]
     pub fn plan_under(policies: &Policies, queue: &Queue) -> Plan {
-        plan(policies, &queue.vhost, &queue.name, queue.durable, queue.exclusive.is_some(), &queue.arguments)
+        next_plan(policies, queue, true)
     }
 
     pub(super) fn apply_policies(
@@ -243,6 +237,24 @@ impl State {
         }
     }
 
+    /// Activates `dead-letter-strategy` in the individually set policies, where earlier versions accepted
+    /// it without effect. The nodes with a policy file do the same for theirs.
+    pub(super) fn activate_dead_letter_strategy(&mut self, changes: &mut Vec<Change>) {
+        let upgraded = self.policies.iter().map(|policy| {
+            let (vhost, name) = (policy.vhost.clone(), policy.name.clone());
+            let written = self.parameters.get(&ParameterKey { component: POLICY_COMPONENT.to_owned(), vhost, name });
+            let written = written.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+            let keeps = written.is_some_and(|written| written["definition"]["dead-letter-strategy"] == "at-least-once");
+            Policy { keeps_dead_letters: keeps && !policy.operator, ..policy.clone() }
+        });
+        let upgraded: Vec<Policy> = upgraded.collect();
+        if upgraded.iter().any(|policy| policy.keeps_dead_letters) {
+            let revision = self.policies.revision.saturating_add(1);
+            let before = std::mem::replace(&mut self.policies, Policies::new(revision, upgraded));
+            self.note_rules(&before, changes);
+        }
+    }
+
     /// Drops policies that apply to no queue. The new revision makes a concurrent
     /// [`Command::ApplyPolicies`](super::Command::ApplyPolicies) fail, which would bring them back.
     fn shrink_policies(&mut self, kept: Vec<Policy>, changes: &mut Vec<Change>) {
@@ -252,14 +264,16 @@ impl State {
     }
 
     /// Reports the queues whose rules may have changed although their plan is the same. Maximum
-    /// age, tracing, pauses between retries and de-duplicating exchanges are not part of the plan.
+    /// age, tracing, retry delays, the dead-letter strategy and de-duplicating exchanges are not part of
+    /// the plan.
     fn note_rules(&self, before: &Policies, changes: &mut Vec<Change>) {
         let deduplicates = |queue: &Queue| self.vhost(&queue.vhost).is_ok_and(|vhost| !vhost.deduplicating.is_empty());
         for (id, queue) in &self.queues {
             let aged = before.max_age(queue) != self.policies.max_age(queue);
             let traced = before.traces(queue) != self.policies.traces(queue);
             let pauses = before.delayed_retry(queue) != self.policies.delayed_retry(queue);
-            if aged || traced || pauses || deduplicates(queue) {
+            let keeps = before.keeps_dead_letters(queue) != self.policies.keeps_dead_letters(queue);
+            if aged || traced || pauses || keeps || deduplicates(queue) {
                 changes.push(Change::Queue(*id));
             }
         }
@@ -285,7 +299,7 @@ impl State {
     /// the other replicas leave step by step (§6.6).
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queue(id) else { return };
-        let plan = self.plan_of(&queue.vhost, &queue.name, queue.durable, queue.exclusive.is_some(), &queue.arguments);
+        let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes()));
         // It does not matter which nodes are alive: one that is away for a while gets its copy when
         // it is back.
         let mut candidates = self.candidates(&[]);
@@ -324,9 +338,33 @@ impl State {
     }
 }
 
-/// The plan that policies give a queue, adjusted to the queue's arguments.
-fn plan(policies: &Policies, vhost: &str, name: &str, durable: bool, exclusive: bool, arguments: &Arguments) -> Plan {
-    let mut plan = policies.plan(vhost, name, arguments::queue_type(arguments), durable && !exclusive);
+/// The plan of an existing queue. It keeps its initial group size, but never returns to it: queues from
+/// before version 8 must not lose replicas because of an argument that had no effect then.
+fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool) -> Plan {
+    let is_in_effect =
+        |size: &u32| has_group_sizes && queue.plan.placement == Placement::Mirrored(Replicas::Count(*size));
+    let size = arguments::group_size(&queue.arguments).filter(is_in_effect);
+    plan(policies, &queue.vhost, &queue.name, queue.durable, queue.exclusive.is_some(), &queue.arguments, size)
+}
+
+/// The plan that policies give a queue, adjusted to the queue's arguments. `group_size` applies unless
+/// the policy has a replication mode.
+fn plan(
+    policies: &Policies,
+    vhost: &str,
+    name: &str,
+    durable: bool,
+    exclusive: bool,
+    arguments: &Arguments,
+    group_size: Option<u32>,
+) -> Plan {
+    let kind = arguments::queue_type(arguments);
+    let mut plan = policies.plan(vhost, name, kind, durable && !exclusive);
+    if let Some(size) = group_size
+        && policies.matching(vhost, name, kind).next().is_none_or(|policy| policy.mode.is_none())
+    {
+        plan.placement = Placement::Mirrored(Replicas::Count(size));
+    }
     if exclusive {
         // An exclusive queue stays on its connection's node, but limits apply to it.
         plan = Plan { limits: plan.limits, ..Plan::unnamed(false) };

@@ -65,8 +65,8 @@ pub struct Queue {
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
     /// The exchanges that have a binding to it.
     pub bound_to: BTreeSet<String>,
-    /// Set if this is the hidden queue of a delayed-message exchange: the exchange's name. Clients
-    /// cannot use such a queue, and it is created and deleted with its exchange.
+    /// Set if this is the hidden queue of a delayed-message or recent-history exchange: the exchange's
+    /// name. Clients cannot use such a queue, and it is created and deleted with its exchange.
     pub waiting_room_of: Option<String>,
 }
 
@@ -87,6 +87,18 @@ impl Queue {
     #[must_use]
     pub fn is_stream(&self) -> bool {
         streams::is_stream(&self.arguments)
+    }
+
+    /// Whether it is the hidden queue of a delayed-message exchange.
+    #[must_use]
+    pub fn is_delay_queue(&self) -> bool {
+        self.waiting_room_of.is_some() && !self.is_stream()
+    }
+
+    /// Whether it is the hidden stream of a recent-history exchange.
+    #[must_use]
+    pub fn is_history(&self) -> bool {
+        self.waiting_room_of.is_some() && self.is_stream()
     }
 
     /// Whether it is a classic queue, the default type.
@@ -303,11 +315,12 @@ impl State {
         Ok(Outcome::Queue { queue, created: true })
     }
 
-    /// Creates the hidden queue in which a new delayed-message exchange keeps messages until they
-    /// are due. It is not listed among the queues of its vhost, so clients cannot find it.
-    pub(super) fn make_waiting_room(
+    /// Creates the hidden queue in which a new exchange keeps messages. It is not listed among the
+    /// queues of its vhost, so clients cannot find it.
+    pub(super) fn make_hidden_queue(
         &mut self,
         declare: &DeclareExchange,
+        arguments: Arguments,
         changes: &mut Vec<Change>,
     ) -> Result<QueueId, Refusal> {
         let queue = DeclareQueue {
@@ -317,7 +330,7 @@ impl State {
             durable: true,
             exclusive: false,
             auto_delete: false,
-            arguments: Arguments::new(),
+            arguments,
             owner: declare.owner,
             live: declare.live.clone(),
         };
@@ -336,7 +349,7 @@ impl State {
             return Err(Refusal::Stale("the declaring node has been restarted or deleted".into()));
         }
         let id = self.last_queue.next();
-        let plan = self.plan_of(&declare.vhost, &declare.name, declare.durable, declare.exclusive, &declare.arguments);
+        let plan = self.first_plan(declare);
         let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
         let local = primary.unwrap_or(declare.owner.process.node);
         let target = self.first_target(&plan, &declare.live, local);

@@ -8,6 +8,7 @@ use warren_replication::types::QueueId;
 use super::State;
 use super::arguments;
 use super::command::{Change, DeclareExchange, Outcome};
+use super::history;
 use super::kinds::{self, ExchangeKind};
 use super::limits::VhostLimits;
 use super::refusal::{Refusal, Resource};
@@ -43,7 +44,8 @@ pub struct Exchange {
     pub bindings: BTreeSet<Binding>,
     /// The exchanges that have a binding to this one.
     pub bound_to: BTreeSet<String>,
-    /// The hidden queue in which a delayed-message exchange keeps messages until they are due.
+    /// The hidden queue in which a delayed-message exchange keeps messages until they are due, or a
+    /// recent-history exchange its latest messages.
     pub waiting_room: Option<QueueId>,
 }
 
@@ -52,6 +54,18 @@ impl Exchange {
     #[must_use]
     pub fn routes_as(&self) -> ExchangeKind {
         self.kind.routes_as(&self.arguments)
+    }
+
+    /// The hidden queue, if this is a delayed-message exchange.
+    #[must_use]
+    pub fn delay_queue(&self) -> Option<QueueId> {
+        self.waiting_room.filter(|_| self.kind == ExchangeKind::Delayed)
+    }
+
+    /// The hidden stream, if this is a recent-history exchange.
+    #[must_use]
+    pub fn history(&self) -> Option<QueueId> {
+        self.waiting_room.filter(|_| self.kind == ExchangeKind::RecentHistory)
     }
 
     /// The exchange that gets what this one cannot route, as declared with `alternate-exchange`.
@@ -183,7 +197,7 @@ impl State {
             if is_reserved(&declare.name) {
                 return Err(Refusal::Reserved(resource()));
             }
-            kinds::check_exchange(&resource(), declare.kind, &declare.arguments)?;
+            kinds::check_exchange(&resource(), declare.kind, &declare.arguments, self.version)?;
             return Ok(false);
         };
         arguments::same_flag(resource, "type", declare.kind.name(), exchange.kind.name())?;
@@ -203,7 +217,10 @@ impl State {
             return Ok(Outcome::Done);
         }
         let waiting_room = match declare.kind {
-            ExchangeKind::Delayed => Some(self.make_waiting_room(declare, changes)?),
+            ExchangeKind::Delayed => Some(self.make_hidden_queue(declare, Arguments::new(), changes)?),
+            ExchangeKind::RecentHistory => {
+                Some(self.make_hidden_queue(declare, history::stream_arguments(&declare.arguments), changes)?)
+            }
             _ => None,
         };
         let exchange = Exchange {

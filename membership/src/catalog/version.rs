@@ -18,6 +18,7 @@ use super::unclean::Takeover;
 /// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
+/// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes.
 pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
@@ -68,6 +69,11 @@ impl State {
         self.version >= 8
     }
 
+    /// Whether `x-quorum-initial-group-size` and `x-initial-cluster-size` have an effect.
+    pub(super) const fn has_group_sizes(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether the arguments about retries are checked.
     pub(super) const fn checks_retries(&self) -> bool {
         self.version >= 4
@@ -77,9 +83,13 @@ impl State {
         if to > self.version {
             // Version 0 is a new cluster or release 0.1.0. Both have policies from files only.
             let may_have_orphans = self.version > 0 && !self.deletes_policies_with_vhost();
+            let reaches_eight = self.version < 8 && to >= 8;
             self.version = to;
             if may_have_orphans && self.deletes_policies_with_vhost() {
                 self.remove_orphaned_policies(changes);
+            }
+            if reaches_eight {
+                self.activate_dead_letter_strategy(changes);
             }
             self.make_broadcasts(changes);
             if to >= 5 {

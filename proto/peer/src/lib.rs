@@ -15,4 +15,5 @@ pub mod catalog {
 
 pub mod direct;
 pub mod messages;
+mod reading;
 mod table;

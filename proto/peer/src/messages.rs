@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Share,
-    Standing, ToEntry, ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, Share, Standing, ToEntry,
+    ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -14,7 +14,8 @@ use warren_replication::types::{
     Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, Version,
 };
 
-use crate::link::{self as wire, queue_message::Kind, reading::From as WireFrom, settle::Reason};
+use crate::link::{self as wire, queue_message::Kind, settle::Reason};
+use crate::reading::{reading_in, reading_out};
 use crate::table::{Packer, Rows, Table, Unpacker};
 
 /// A malformed message. The connection that it came on cannot be used any further.
@@ -511,28 +512,6 @@ fn standing_out(Standing { attached, activated }: Standing) -> wire::Standing {
 
 fn standing_in(wire::Standing { attached, activated }: wire::Standing) -> Standing {
     Standing { attached, activated }
-}
-
-fn reading_out(reading: Reading) -> wire::Reading {
-    let from = match reading.from {
-        ReadFrom::First => WireFrom::First(wire::Nothing {}),
-        ReadFrom::Last => WireFrom::Last(wire::Nothing {}),
-        ReadFrom::Next => WireFrom::Next(wire::Nothing {}),
-        ReadFrom::Offset(offset) => WireFrom::Offset(offset.0),
-        ReadFrom::Time(time) => WireFrom::Time(time),
-    };
-    wire::Reading { from: Some(from), unacked: reading.unacked }
-}
-
-fn reading_in(reading: wire::Reading) -> Result<Reading, MessageError> {
-    let from = match reading.from.ok_or(MessageError("nowhere to read from"))? {
-        WireFrom::First(_) => ReadFrom::First,
-        WireFrom::Last(_) => ReadFrom::Last,
-        WireFrom::Next(_) => ReadFrom::Next,
-        WireFrom::Offset(offset) => ReadFrom::Offset(Offset(offset)),
-        WireFrom::Time(time) => ReadFrom::Time(time),
-    };
-    Ok(Reading { from, unacked: reading.unacked })
 }
 
 fn offsets_out(offsets: &[Offset]) -> Bytes {

@@ -9,7 +9,7 @@ use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
 use warren_queue_messages::{
     Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Share,
-    Standing, ToEntry, ToLeader,
+    Standing, StreamFilter, ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
@@ -66,7 +66,9 @@ fn reading() -> impl Strategy<Value = Reading> {
         offset().prop_map(ReadFrom::Offset),
         any::<u64>().prop_map(ReadFrom::Time),
     ];
-    (from, any::<u32>()).prop_map(|(from, unacked)| Reading { from, unacked })
+    let filter = (prop::collection::btree_set(bytes(10), 0..3), any::<bool>())
+        .prop_map(|(values, match_unfiltered)| Box::new(StreamFilter { values, match_unfiltered }));
+    (from, any::<u32>(), prop::option::of(filter)).prop_map(|(from, unacked, filter)| Reading { from, unacked, filter })
 }
 
 fn standing() -> impl Strategy<Value = Standing> {

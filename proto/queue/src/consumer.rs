@@ -1,5 +1,7 @@
 //! Consumers, as their entry node describes them to a queue's leader.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Offset, Process};
@@ -66,12 +68,23 @@ pub struct Standing {
 
 /// The position of a stream's consumer. The entry node keeps it up to date and tells it to every
 /// new leader (§6.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reading {
     /// The first message that it has not received yet.
     pub from: ReadFrom,
     /// Messages that it has received and not acknowledged. They count against its prefetch.
     pub unacked: u32,
+    /// Set if it wants only some of the messages.
+    pub filter: Option<Box<StreamFilter>>,
+}
+
+/// Selects messages of a stream by their header `x-stream-filter-value`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StreamFilter {
+    /// `x-stream-filter`: the wanted values.
+    pub values: BTreeSet<Bytes>,
+    /// `x-stream-match-unfiltered`: messages without a value match too.
+    pub match_unfiltered: bool,
 }
 
 /// `x-stream-offset`.

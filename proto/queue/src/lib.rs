@@ -9,7 +9,7 @@ mod to_leader;
 use warren_replication::message::MirrorMessage;
 use warren_replication::types::Epoch;
 
-pub use consumer::{ConsumerKey, ConsumerSpec, Held, ReadFrom, Reading, Share, Standing};
+pub use consumer::{ConsumerKey, ConsumerSpec, Held, ReadFrom, Reading, Share, Standing, StreamFilter};
 pub use to_entry::{Closing, ConsumeOutcome, Delivery, ToEntry};
 pub use to_leader::{ONLY_WAITS, ToLeader};
 

@@ -55,17 +55,17 @@ pub(super) struct Meaning {
     /// Only policy files have it.
     pub(super) prepared: Option<Prepared>,
     pub(super) delayed_retry: DelayedRetry,
+    pub(super) keeps_dead_letters: bool,
 }
 
 /// Keys that are accepted but change nothing, with the reason.
 const IDLE: &[(&str, &str)] = &[
-    ("dead-letter-strategy", "only the queue argument x-dead-letter-strategy keeps unroutable dead letters"),
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
     ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),
     ("queue-mode", "every queue stores its messages in the log and keeps few of them in memory"),
     ("queue-version", "all queues use the same storage format"),
-    ("stream-filter-size-bytes", "streams have no segment filters"),
+    ("stream-filter-size-bytes", "stream filters are exact and need no Bloom filter"),
     ("stream-max-segment-size-bytes", "streams are not stored in segments"),
 ];
 
@@ -89,6 +89,7 @@ const ACTIVE: &[&str] = &[
     "overflow",
     "dead-letter-exchange",
     "dead-letter-routing-key",
+    "dead-letter-strategy",
     "consumer-timeout",
     "delayed-retry-type",
     "delayed-retry-min",
@@ -172,6 +173,8 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             "expires" => limits.expires = Some(number(key, value)?.max(1)),
             "max-length" => limits.max_length = Some(number(key, value)?),
             "max-length-bytes" => limits.max_length_bytes = Some(number(key, value)?),
+            // A negative limit means none, which is the default here.
+            "delivery-limit" if matches!(value, Setting::Number(..0)) => {}
             "delivery-limit" => {
                 limits.delivery_limit = Some(u32::try_from(number(key, value)?).unwrap_or(u32::MAX));
             }
@@ -182,6 +185,10 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             }
             "dead-letter-exchange" => limits.dead_letter_exchange = Some(text(key, value)?),
             "dead-letter-routing-key" => limits.dead_letter_routing_key = Some(text(key, value)?),
+            "dead-letter-strategy" => {
+                one_of(key, value, &["at-most-once", "at-least-once"])?;
+                meaning.keeps_dead_letters = said(value, "at-least-once");
+            }
             "consumer-timeout" => meaning.consumer_timeout = Some(number(key, value)?),
             "delayed-retry-type" => {
                 one_of(key, value, &RetryType::ALL.map(RetryType::as_str))?;

@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Durability, Lag, Span};
 
+mod counts;
 mod definition;
 mod limits;
 mod link;
@@ -65,6 +66,8 @@ pub struct Policy {
     pub prepared: Option<Prepared>,
     /// How long returned messages rest before they are delivered again.
     pub delayed_retry: DelayedRetry,
+    /// `dead-letter-strategy` is `at-least-once`.
+    pub keeps_dead_letters: bool,
 }
 
 /// Which resources a policy applies to.

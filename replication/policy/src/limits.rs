@@ -113,6 +113,8 @@ pub struct LimitsSource {
     #[serde(default)]
     dead_letter_routing_key: Option<String>,
     #[serde(default)]
+    dead_letter_strategy: Option<DeadLetterStrategy>,
+    #[serde(default, deserialize_with = "delivery_limit")]
     pub(super) delivery_limit: Option<u32>,
     /// How long streams keep messages.
     #[serde(default)]
@@ -134,7 +136,24 @@ pub struct LimitsSource {
     delayed_retry_multiplier: Option<u64>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum DeadLetterStrategy {
+    AtMostOnce,
+    AtLeastOnce,
+}
+
+/// A negative limit means none.
+fn delivery_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let limit = Option::<i64>::deserialize(deserializer)?.filter(|limit| *limit >= 0);
+    Ok(limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)))
+}
+
 impl LimitsSource {
+    pub(super) fn keeps_dead_letters(&self) -> bool {
+        self.dead_letter_strategy == Some(DeadLetterStrategy::AtLeastOnce)
+    }
+
     /// What it says about retries.
     pub(super) fn delayed_retry(&self) -> DelayedRetry {
         DelayedRetry {

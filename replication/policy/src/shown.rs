@@ -48,6 +48,7 @@ impl Policy {
             ("overflow", limits.overflow.map(|overflow| overflow.as_str().to_owned())),
             ("dead-letter-exchange", limits.dead_letter_exchange.clone()),
             ("dead-letter-routing-key", limits.dead_letter_routing_key.clone()),
+            ("dead-letter-strategy", self.keeps_dead_letters.then(|| "at-least-once".to_owned())),
             ("alternate-exchange", self.alternate_exchange.clone()),
             ("max-age", self.max_age.map(age)),
             ("delayed-retry-type", self.delayed_retry.kind.map(|kind| kind.as_str().to_owned())),
@@ -140,6 +141,7 @@ mod tests {
                 ("ha-promote-on-failure", text("always")),
                 ("max-length", Setting::Number(5)),
             ],
+            vec![("dead-letter-strategy", text("at-least-once"))],
             vec![("federation-upstream-set", text("all")), ("alternate-exchange", text("x"))],
             vec![("max-age", text("7D")), ("dead-letter-exchange", text("d")), ("overflow", text("drop-head"))],
             vec![

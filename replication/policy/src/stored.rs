@@ -43,6 +43,8 @@ enum Further {
     Prepared(Prepared),
     /// Since version 4 of the catalog.
     DelayedRetry(DelayedRetry),
+    /// Since version 8 of the catalog.
+    KeepsDeadLetters,
 }
 
 impl From<Policy> for Stored {
@@ -54,6 +56,7 @@ impl From<Policy> for Stored {
             policy.trace.then_some(Further::Trace),
             policy.prepared.map(Further::Prepared),
             (!policy.delayed_retry.is_empty()).then_some(Further::DelayedRetry(policy.delayed_retry)),
+            policy.keeps_dead_letters.then_some(Further::KeepsDeadLetters),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -105,6 +108,7 @@ impl From<Stored> for Policy {
             trace: false,
             prepared: None,
             delayed_retry: DelayedRetry::default(),
+            keeps_dead_letters: false,
         };
         for setting in further {
             match setting {
@@ -114,6 +118,7 @@ impl From<Stored> for Policy {
                 Further::Trace => policy.trace = true,
                 Further::Prepared(prepared) => policy.prepared = Some(prepared),
                 Further::DelayedRetry(pauses) => policy.delayed_retry = pauses,
+                Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
             }
         }
         policy
@@ -121,11 +126,19 @@ impl From<Stored> for Policy {
 }
 
 impl Policy {
+    /// The policy without the settings that a catalog of this version accepts but ignores. Refusing
+    /// them would reject a working policy file during an upgrade.
+    #[must_use]
+    pub fn for_version(self, version: u32) -> Self {
+        Self { keeps_dead_letters: self.keeps_dead_letters && version >= 8, ..self }
+    }
+
     /// The catalog version that a node needs in order to read this policy.
     #[must_use]
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
+            _ if self.keeps_dead_letters => 8,
             _ if !self.delayed_retry.is_empty() => 4,
             _ if self.trace || self.prepared.is_some() => 3,
             Some(StoredLink::More(..)) => 1,

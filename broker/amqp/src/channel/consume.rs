@@ -1,12 +1,14 @@
 //! Consumers, `basic.get`, and deliveries to the client.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rand::distr::{Alphanumeric, SampleString};
 use warren_amqp::{Delivery, FieldTable, ShortStr, basic};
 use warren_broker::arguments::from_wire;
 use warren_broker::clients::ConsumerReport;
-use warren_broker::direct;
 use warren_broker::operations::{Consuming, Granted};
+use warren_broker::{consumer_timeout, direct};
 use warren_queue_messages::{ConsumerSpec, Standing};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId, RemoteQueue};
@@ -47,7 +49,7 @@ impl Consumer {
     }
 
     /// The consumer as it is now, for operators.
-    pub(super) fn report(&self, number: u64) -> ConsumerReport {
+    pub(super) fn report(&self, number: u64, timeout: Duration) -> ConsumerReport {
         ConsumerReport {
             number,
             tag: self.tag.as_str().to_owned(),
@@ -55,6 +57,7 @@ impl Consumer {
             acks: !self.no_ack,
             exclusive: self.exclusive,
             prefetch: self.prefetch,
+            timeout,
             arguments: self.arguments.clone(),
         }
     }
@@ -148,6 +151,9 @@ impl Channel {
             arguments: consume.arguments.detached(),
         };
         self.consumers.insert(number, consumer);
+        if !consume.no_ack {
+            self.time_deliveries(ctx, queue, Some((number, consumer_timeout::of_arguments(&arguments))));
+        }
         ctx.slot.count_consumers(1);
         self.waiting = Some(Waiting::Attach { consumer: number, nowait: consume.nowait });
         self.tell(ctx, |tally| tally.consumers += 1);
@@ -166,7 +172,8 @@ impl Channel {
                 if let Some(consumer) = self.consumers.get(&number) {
                     let ok = basic::ConsumeOk { consumer_tag: consumer.tag.clone() };
                     ctx.reply(self.number, nowait, &ok);
-                    ctx.tell_consuming(self.number, &consumer.queue_name, || consumer.report(number));
+                    let timeout = self.timeout(ctx, consumer.queue, Some(number));
+                    ctx.tell_consuming(self.number, &consumer.queue_name, || consumer.report(number, timeout));
                 }
                 Ok(())
             }
@@ -259,6 +266,9 @@ impl Channel {
         let queue = ctx.operate(|operations| operations.queue_to_take_from(&queue_name, "basic.get"))?;
         let number = ctx.next_number();
         self.queues.note(queue, true, |queue| ctx.has_queue(queue));
+        if !get.no_ack {
+            self.time_deliveries(ctx, queue, None);
+        }
         self.waiting = Some(Waiting::Get { get: number, no_ack: get.no_ack, queue: queue_name });
         ctx.batch.push(queue, Local::Get(ctx.consumer_key(self.number, number)));
         Ok(())

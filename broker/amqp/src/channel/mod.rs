@@ -204,9 +204,13 @@ impl Channel {
     }
 
     /// The channel as it is now, for operators.
-    pub(crate) fn report(&self) -> ChannelReport {
-        let mut consumers: Vec<ConsumerReport> =
-            self.consumers.iter().map(|(number, consumer)| consumer.report(*number)).collect();
+    pub(crate) fn report(&self, ctx: &Context) -> ChannelReport {
+        let timeout = |number: u64, queue| self.timeout(ctx, queue, Some(number));
+        let mut consumers: Vec<ConsumerReport> = self
+            .consumers
+            .iter()
+            .map(|(number, consumer)| consumer.report(*number, timeout(*number, consumer.queue())))
+            .collect();
         consumers.sort_by_key(|consumer| consumer.number);
         ChannelReport {
             number: self.number,

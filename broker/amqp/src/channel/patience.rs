@@ -1,21 +1,31 @@
 //! Limits how long a client may hold a delivery, and how long a queue may take to answer. The
 //! connection checks this regularly, so that no time needs to be stored for each message.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
+use warren_broker::consumer_timeout;
 use warren_replication::types::QueueId;
 
 use super::{Channel, Waiting};
 use crate::connection::context::Context;
 use crate::connection::fault::Fault;
 
+/// A timeout that differs from the node's is checked this many times in its duration, within the
+/// bounds below. The connection's ticks are too rare for short timeouts.
+const CHECKS_PER_TIMEOUT: u32 = 8;
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+
 /// What earlier checks have seen.
 #[derive(Debug, Default)]
 pub(super) struct Patience {
     /// The last delivery tag at each check, oldest first, as far back as the longest timeout.
     tags: VecDeque<(Instant, u64)>,
+    /// The consumers that have their own timeout. A cancelled one stays while it holds messages.
+    of_consumers: FxHashMap<u64, Duration>,
     /// The request that waits for a queue's answer, and since when.
     question: Option<(u64, Instant)>,
 }
@@ -25,43 +35,64 @@ impl Channel {
     ///
     /// # Errors
     /// A client or a queue took too long.
-    pub(crate) fn on_tick(&mut self, ctx: &Context, now: Instant) -> Result<(), Fault> {
+    pub(crate) fn on_tick(&mut self, ctx: &mut Context, now: Instant) -> Result<(), Fault> {
         self.check_deliveries(ctx, now)?;
         self.check_question(ctx, now)
     }
 
+    /// How long the client may hold a delivery of this queue and consumer; zero means no limit.
+    pub(super) fn timeout(&self, ctx: &Context, queue: QueueId, consumer: Option<u64>) -> Duration {
+        let own = consumer.and_then(|number| self.patience.of_consumers.get(&number)).copied();
+        let of_queue = || consumer_timeout::of_queue(&ctx.broker().catalog(), queue);
+        own.or_else(of_queue).unwrap_or(ctx.server.settings.consumer_timeout)
+    }
+
+    /// Starts to time the deliveries to a consumer, given by its number and its own timeout, or to a get.
+    pub(super) fn time_deliveries(
+        &mut self,
+        ctx: &mut Context,
+        queue: QueueId,
+        consumer: Option<(u64, Option<Duration>)>,
+    ) {
+        self.patience.of_consumers.extend(consumer.and_then(|(number, timeout)| Some((number, timeout?))));
+        let timeout = self.timeout(ctx, queue, consumer.map(|(number, _)| number));
+        schedule_check(ctx, timeout);
+    }
+
     /// Fails if the client has held a delivery for too long.
-    fn check_deliveries(&mut self, ctx: &Context, now: Instant) -> Result<(), Fault> {
-        let own = ctx.server.settings.consumer_timeout;
-        let catalog = ctx.server.broker.catalog();
-        let by_policy = catalog.policies().longest_consumer_timeout().map(Duration::from_millis);
-        let longest = own.max(by_policy.unwrap_or_default());
+    fn check_deliveries(&mut self, ctx: &mut Context, now: Instant) -> Result<(), Fault> {
+        // The oldest tag that each consumer, or the gets of each queue, hold.
+        let mut oldest: FxHashMap<(QueueId, Option<u64>), Option<u64>> = FxHashMap::default();
+        for (tag, held) in self.unacked.tagged() {
+            oldest.entry((held.queue, held.consumer)).or_insert(Some(tag));
+        }
+        for (number, consumer) in self.consumers.iter().filter(|(_, consumer)| !consumer.no_ack) {
+            oldest.entry((consumer.queue(), Some(*number))).or_insert(None);
+        }
+        let own = |number: u64| Some((number, *self.patience.of_consumers.get(&number)?));
+        self.patience.of_consumers = oldest.keys().filter_map(|(_, consumer)| own((*consumer)?)).collect();
+        let mut limits = Vec::new();
+        for ((queue, consumer), tag) in oldest {
+            let timeout = self.timeout(ctx, queue, consumer);
+            schedule_check(ctx, timeout);
+            limits.extend(tag.filter(|_| !timeout.is_zero()).map(|tag| (tag, timeout)));
+        }
         let tags = &mut self.patience.tags;
-        let Some(first) = self.unacked.first_held().filter(|_| !longest.is_zero()) else {
+        let Some(longest) = limits.iter().map(|(_, timeout)| *timeout).max() else {
             tags.clear();
             return Ok(());
         };
-        tags.push_back((now, self.unacked.last_tag()));
+        if tags.back().is_none_or(|(_, last)| *last < self.unacked.last_tag()) {
+            tags.push_back((now, self.unacked.last_tag()));
+        }
         while tags.get(1).is_some_and(|(at, _)| now - *at >= longest) {
             tags.pop_front();
         }
-        let is_late = |tag: u64, limit: Duration| {
-            let given = tags.iter().rev().find(|(at, _)| now - *at >= limit);
-            !limit.is_zero() && given.is_some_and(|(_, last)| tag <= *last)
+        let is_late = |(tag, timeout): &(u64, Duration)| {
+            let seen = tags.get(tags.partition_point(|(_, last)| last < tag));
+            seen.is_some_and(|(at, _)| now - *at >= *timeout)
         };
-        let late = if by_policy.is_none() {
-            is_late(first, own).then_some(own)
-        } else {
-            let mut limits = BTreeMap::new();
-            let mut limit_of = |queue: QueueId| {
-                let by_policy =
-                    || catalog.policies().consumer_timeout(catalog.queue(queue)?).map(Duration::from_millis);
-                *limits.entry(queue).or_insert_with(|| by_policy().unwrap_or(own))
-            };
-            let mut held = self.unacked.tagged().map(|(tag, held)| (tag, limit_of(held.queue)));
-            held.find(|(tag, limit)| is_late(*tag, *limit)).map(|(_, limit)| limit)
-        };
-        let Some(limit) = late else { return Ok(()) };
+        let Some((_, limit)) = limits.into_iter().filter(is_late).min() else { return Ok(()) };
         let (channel, millis) = (self.number, limit.as_millis());
         Err(Fault::precondition_failed(format_args!(
             "delivery acknowledgement on channel {channel} timed out. Timeout value used: {millis} ms. This timeout value \
@@ -86,5 +117,12 @@ impl Channel {
             );
         }
         Ok(())
+    }
+}
+
+fn schedule_check(ctx: &mut Context, timeout: Duration) {
+    if !timeout.is_zero() && timeout != ctx.server.settings.consumer_timeout {
+        let at = Instant::now() + (timeout / CHECKS_PER_TIMEOUT).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        ctx.next_check = Some(ctx.next_check.map_or(at, |next| next.min(at)));
     }
 }

@@ -88,12 +88,6 @@ impl Unacked {
         self.last_tag
     }
 
-    /// The lowest tag that is held.
-    #[must_use]
-    pub fn first_held(&self) -> Option<u64> {
-        self.entries.iter().find(|(_, held)| held.is_some()).map(|&(tag, _)| tag)
-    }
-
     /// The number of messages that the client holds.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use warren_amqp::Arguments;
 use warren_broker::batch::Batch;
 use warren_broker::direct::{Address, Inbox};
+use warren_broker::history;
 use warren_broker::operations::{Access, OperationError, Operations, Routes};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::tally::Tally;
@@ -62,6 +63,8 @@ pub struct Context {
     pub owns_queues: bool,
     /// When all waits for queues end in any case ([`crate::channel::barrier`]).
     pub barriers_until: Option<Instant>,
+    /// When to check the consumer timeouts of the channels, if one of them cannot wait for a tick.
+    pub next_check: Option<Instant>,
     /// The connection is ending, and its exclusive queues are about to be deleted.
     pub is_ending: bool,
     /// Channels that have confirms to send at the end of the turn.
@@ -144,7 +147,7 @@ impl Context {
 
     /// Proposes a command to the cluster. The answer comes as [`Agreed`] with the returned number.
     pub fn propose(&mut self, channel: u16, command: Command) -> u64 {
-        let answer = self.server.broker.propose(&self.access.user, command);
+        let answer = history::propose(&self.server.broker, &self.access.user, command);
         self.expect(channel, answer)
     }
 

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use warren_membership::catalog::{Arguments, Value, Verb};
 use warren_policy::measure;
-use warren_queue_messages::{ReadFrom, Reading};
+use warren_queue_messages::{ReadFrom, Reading, StreamFilter};
 use warren_replication::types::{Offset, QueueId};
 
 use super::{OperationError, Operations};
@@ -16,6 +16,8 @@ use crate::sites;
 const OFFSET: &str = "x-stream-offset";
 /// The argument that asks for the consumer to be cancelled when the queue's leader changes.
 const CANCEL_ON_FAILOVER: &str = "x-cancel-on-ha-failover";
+const FILTER: &str = "x-stream-filter";
+const MATCH_UNFILTERED: &str = "x-stream-match-unfiltered";
 const PRIORITY: &str = "x-priority";
 
 /// A request to consume.
@@ -133,7 +135,10 @@ impl Operations<'_> {
         };
         let asked = consuming.arguments.get(OFFSET);
         if !self.is_stream(queue) {
-            return if asked.is_none() { Ok(None) } else { Err(unfit(OFFSET, "classic")) };
+            let kind = self.catalog.queue(queue).map(|queue| queue.kind()).unwrap_or_default();
+            let given =
+                [OFFSET, FILTER, MATCH_UNFILTERED].into_iter().find(|key| consuming.arguments.contains_key(*key));
+            return given.map_or(Ok(None), |key| Err(unfit(key, kind.name())));
         }
         if consuming.prefetch == 0 {
             let text = format!("consumer prefetch count is not set for '{resource}'");
@@ -154,7 +159,7 @@ impl Operations<'_> {
                 "invalid arg '{OFFSET}' for {resource}: {{invalid_stream_offset_arg,{said}}}"
             ))
         })?;
-        Ok(Some(Reading { from, unacked: 0 }))
+        Ok(Some(Reading { from, unacked: 0, filter: filter(consuming.arguments) }))
     }
 }
 
@@ -162,6 +167,17 @@ impl Operations<'_> {
 #[must_use]
 pub fn not_for_streams(what: &str, resource: impl Display) -> OperationError {
     OperationError::NotSupported(format!("{what} not supported by stream queues {resource}"))
+}
+
+/// Reads a stream filter. As in RabbitMQ, values that are not strings are skipped.
+fn filter(arguments: &Arguments) -> Option<Box<StreamFilter>> {
+    let text = |value: &Value| if let Value::Text(text) = value { Some(text.clone()) } else { None };
+    let values = match arguments.get(FILTER)? {
+        Value::Array(values) => values.iter().filter_map(text).collect(),
+        value => [text(value)?].into(),
+    };
+    let match_unfiltered = arguments.get(MATCH_UNFILTERED).and_then(Value::as_bool).unwrap_or(false);
+    Some(Box::new(StreamFilter { values, match_unfiltered }))
 }
 
 /// Parses `x-stream-offset`. The error is the invalid value as RabbitMQ prints it.

@@ -10,7 +10,7 @@ use super::OperationError;
 /// Refuses an order to a delayed-message exchange if it is incomplete, or if some node could not
 /// follow it yet. Other exchanges take the same message for one like any other.
 pub(super) fn check(catalog: &State, vhost: &str, exchange: &str, properties: &Bytes) -> Result<(), OperationError> {
-    if catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.waiting_room.is_none()) {
+    if catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_none()) {
         return Ok(());
     }
     let Ok(properties) = Properties::parse(properties) else { return Ok(()) };

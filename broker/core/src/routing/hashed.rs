@@ -100,7 +100,7 @@ fn weight_of(key: &str) -> u64 {
 }
 
 /// FNV-1a with its bits mixed afterwards. It must never change, because nodes of different releases have to agree.
-fn hash(octets: &[u8]) -> u64 {
+pub(super) fn hash(octets: &[u8]) -> u64 {
     let mut hash = octets
         .iter()
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, octet| (hash ^ u64::from(*octet)).wrapping_mul(0x0100_0000_01b3));

@@ -38,6 +38,11 @@ impl<'m> Routed<'m> {
         self.headers().is_some_and(|headers| delay::read(headers).is_some())
     }
 
+    /// Whether a recent-history exchange has to keep it.
+    pub(super) fn is_for_history(&self) -> bool {
+        self.headers().and_then(|headers| headers.get("x-recent-history-no-store")) != Some(Value::Bool(true))
+    }
+
     /// Whether it changes messages that a delayed-message exchange holds back.
     pub(super) fn is_order(&self) -> bool {
         let read = |properties: &&Properties| matches!(order::read(properties), Ok(Some(_)));

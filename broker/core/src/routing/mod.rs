@@ -3,8 +3,8 @@
 //! thousand queues as with one.
 //!
 //! - `table.rs`: the exchanges of all vhosts
-//! - `direct.rs`, `fanout.rs`, `topic.rs`, `headers.rs`, `hashed.rs`, `random.rs`: one kind of
-//!   exchange each
+//! - `direct.rs`, `fanout.rs`, `topic.rs`, `headers.rs`, `hashed.rs`, `one_of.rs`: the kinds of
+//!   exchange; `locality.rs`: which queues are on this node
 //! - `message.rs`: what exchanges read of a message; `copies.rs`: routing keys in `CC` and `BCC`
 //! - `targets.rs`: the destinations of bindings
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use warren_amqp::Properties;
 use warren_membership::catalog::{Change, State};
-use warren_replication::types::QueueId;
+use warren_replication::types::{NodeId, QueueId};
 
 use crate::ports::Routing;
 
@@ -22,12 +22,14 @@ mod direct;
 mod fanout;
 mod hashed;
 mod headers;
+mod locality;
 mod message;
-mod random;
+mod one_of;
 mod table;
 mod targets;
 mod topic;
 
+use locality::Localities;
 use table::Table;
 
 pub use message::no_longer_delayed;
@@ -40,18 +42,26 @@ pub use message::no_longer_delayed;
 #[derive(Default)]
 pub struct Routes {
     table: RwLock<Table>,
+    localities: RwLock<Localities>,
     generation: AtomicU64,
 }
 
 impl Routes {
-    /// Creates an empty table.
+    /// Creates an empty table for which no queue is local.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Creates the empty table of a node.
+    #[must_use]
+    pub fn of_node(node: NodeId) -> Self {
+        Self { localities: RwLock::new(Localities::new(node)), ..Self::default() }
+    }
+
     /// Compiles a whole state: at the start, and after a snapshot.
     pub fn reset(&self, state: &State) {
+        self.localities.write().reset(state);
         let table = Table::of(state);
         *self.table.write() = table;
         self.changed();
@@ -59,6 +69,9 @@ impl Routes {
 
     /// Applies the changes of a batch of commands.
     pub fn applied(&self, state: &State, changes: &[Change]) {
+        let mut localities = self.localities.write();
+        changes.iter().for_each(|change| localities.apply(state, change));
+        drop(localities);
         if !changes.iter().any(Table::concerns) {
             return;
         }
@@ -95,7 +108,7 @@ impl Routing for Routes {
         routing_keys: &[&str],
         properties: Option<&Properties>,
     ) -> Option<Vec<QueueId>> {
-        self.table.read().route(vhost, exchange, routing_keys, properties)
+        self.table.read().route(vhost, exchange, routing_keys, properties, &self.localities)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use warren_amqp::Properties;
 use warren_membership::catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, State};
@@ -12,8 +13,9 @@ use super::direct::Direct;
 use super::fanout::Fanout;
 use super::hashed::ConsistentHash;
 use super::headers::Headers;
+use super::locality::Localities;
 use super::message::Routed;
-use super::random::Random;
+use super::one_of::OneOf;
 use super::targets::Found;
 use super::topic::Topic;
 use crate::vhosts::Metadata;
@@ -42,6 +44,8 @@ struct Exchange {
     waiting_room: Option<QueueId>,
     /// Whether publishes may change what waits there.
     reschedules: bool,
+    /// The stream in which a recent-history exchange keeps its messages.
+    history: Option<QueueId>,
 }
 
 #[derive(Debug)]
@@ -51,7 +55,9 @@ enum Kind {
     Topic(Topic),
     Headers(Headers),
     ConsistentHash(ConsistentHash),
-    Random(Random),
+    Random(OneOf),
+    LocalRandom(OneOf),
+    ModulusHash(OneOf),
 }
 
 impl Exchange {
@@ -60,17 +66,22 @@ impl Exchange {
             // `routes_as` never returns `Delayed`.
             ExchangeKind::Direct | ExchangeKind::Delayed => Kind::Direct(Direct::default()),
             // Duplicates are dropped by the queues (§4.8).
-            ExchangeKind::Fanout | ExchangeKind::Deduplicating => Kind::Fanout(Fanout::default()),
+            ExchangeKind::Fanout | ExchangeKind::Deduplicating | ExchangeKind::RecentHistory => {
+                Kind::Fanout(Fanout::default())
+            }
             ExchangeKind::Topic => Kind::Topic(Topic::default()),
             ExchangeKind::Headers => Kind::Headers(Headers::default()),
             ExchangeKind::ConsistentHash => Kind::ConsistentHash(ConsistentHash::new(HashOn::of(&declared.arguments))),
-            ExchangeKind::Random => Kind::Random(Random::default()),
+            ExchangeKind::Random => Kind::Random(OneOf::default()),
+            ExchangeKind::LocalRandom => Kind::LocalRandom(OneOf::default()),
+            ExchangeKind::ModulusHash => Kind::ModulusHash(OneOf::default()),
         };
         Self {
             kind,
             chains: BTreeMap::new(),
             alternate: alternate.map(Into::into),
-            waiting_room: declared.waiting_room,
+            waiting_room: declared.delay_queue(),
+            history: declared.history(),
             reschedules: state.reschedules(),
         }
     }
@@ -86,7 +97,7 @@ impl Exchange {
             Kind::Topic(topic) => topic.insert(key, destination),
             Kind::Headers(headers) => headers.insert(arguments, destination),
             Kind::ConsistentHash(hash) => hash.insert(key, destination),
-            Kind::Random(random) => random.insert(destination),
+            Kind::Random(one_of) | Kind::LocalRandom(one_of) | Kind::ModulusHash(one_of) => one_of.insert(destination),
         }
     }
 
@@ -105,28 +116,30 @@ impl Exchange {
             Kind::Topic(topic) => topic.remove(key, destination),
             Kind::Headers(headers) => headers.remove(arguments, destination),
             Kind::ConsistentHash(hash) => hash.remove(key, destination),
-            Kind::Random(random) => random.remove(destination),
+            Kind::Random(one_of) | Kind::LocalRandom(one_of) | Kind::ModulusHash(one_of) => one_of.remove(destination),
         }
     }
 
     /// Whether this exchange itself reads more than routing keys.
     fn reads_properties(&self) -> bool {
         self.waiting_room.is_some()
+            || self.history.is_some()
             || match &self.kind {
-                Kind::Headers(_) | Kind::Random(_) => true,
+                Kind::Headers(_) | Kind::Random(_) | Kind::LocalRandom(_) => true,
                 Kind::ConsistentHash(hash) => hash.reads_properties(),
-                Kind::Direct(_) | Kind::Fanout(_) | Kind::Topic(_) => false,
+                Kind::Direct(_) | Kind::Fanout(_) | Kind::Topic(_) | Kind::ModulusHash(_) => false,
             }
     }
 
     /// Adds the queues and exchanges that a message reaches from here. If there are none, it goes
     /// to the alternate exchange.
-    fn route<'a>(&'a self, message: &Routed<'_>, found: &mut Found<'a>) {
+    fn route<'a>(&'a self, message: &Routed<'_>, localities: &RwLock<Localities>, found: &mut Found<'a>) {
         if let Some(room) = self.waiting_room.filter(|_| message.is_delayed() || self.reschedules && message.is_order())
         {
             found.queues.push(room);
             return;
         }
+        found.queues.extend(self.history.filter(|_| message.is_for_history()));
         let before = (found.queues.len(), found.exchanges.len());
         match &self.kind {
             Kind::Direct(direct) => message.keys.iter().for_each(|key| direct.route(key, found)),
@@ -134,7 +147,9 @@ impl Exchange {
             Kind::Topic(topic) => message.keys.iter().for_each(|key| topic.route(key, found)),
             Kind::Headers(headers) => headers.route(message.arguments(), found),
             Kind::ConsistentHash(hash) => hash.route(message, found),
-            Kind::Random(random) => random.route(found),
+            Kind::Random(one_of) => one_of.at_random(found),
+            Kind::LocalRandom(one_of) => one_of.locally(&localities.read(), found),
+            Kind::ModulusHash(one_of) => one_of.by_hash(message.keys.first().unwrap_or(&""), found),
         }
         if (found.queues.len(), found.exchanges.len()) == before {
             found.exchanges.extend(self.alternate.as_deref());
@@ -234,7 +249,7 @@ impl Table {
             }
             Change::QueueDeclared(id) => {
                 let made = state.queue(*id).and_then(|queue| Some((self.0.get_mut(queue.vhost.as_str())?, queue)));
-                // Clients cannot address the waiting room of a delayed-message exchange.
+                // Clients cannot address the hidden queue of an exchange.
                 if let Some((table, queue)) = made.filter(|(_, queue)| queue.waiting_room_of.is_none()) {
                     table.queues.insert(queue.name.as_str().into(), *id);
                 }
@@ -295,6 +310,7 @@ impl Table {
         exchange: &str,
         routing_keys: &[&str],
         properties: Option<&Properties>,
+        localities: &RwLock<Localities>,
     ) -> Option<Vec<QueueId>> {
         let vhost = self.0.get(vhost)?;
         let mut found = Found::default();
@@ -308,7 +324,7 @@ impl Table {
         while let Some(name) = found.exchanges.pop() {
             // Exchanges may be bound in a circle.
             if let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) {
-                exchange.route(&message, &mut found);
+                exchange.route(&message, localities, &mut found);
             }
         }
         found.queues.sort_unstable();

@@ -25,7 +25,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let mut world = Self { state: State::default(), routes: Routes::new() };
+        let mut world = Self { state: State::default(), routes: Routes::of_node(ME.node) };
         let me = Command::Register {
             name: "a".into(),
             process: ME,
@@ -378,5 +378,40 @@ proptest! {
                 prop_assert_eq!(world.routes.reads_properties("/", exchange), rebuilt.reads_properties("/", exchange));
             }
         }
+    }
+}
+
+#[test]
+fn the_exchange_types_of_version_eight_route_once_all_nodes_know_them() {
+    let mut world = World::new();
+    let kinds = [ExchangeKind::LocalRandom, ExchangeKind::ModulusHash, ExchangeKind::RecentHistory];
+    for version in [7, 8] {
+        world.apply(&Command::RaiseVersion { to: version });
+        for kind in kinds {
+            world.apply(&exchange(kind.name(), kind));
+            assert_eq!(world.route(kind.name(), "").is_some(), version == 8, "{kind:?}");
+        }
+    }
+    let queues = BTreeSet::from(["a", "b"].map(|name| world.declare(name)));
+    for kind in kinds {
+        ["a", "b"].into_iter().for_each(|queue| world.apply(&Command::Bind(to_queue(kind.name(), queue, ""))));
+    }
+    let reached = |exchange, key: fn(u32) -> String| -> BTreeSet<QueueId> {
+        let routes = (0..100).map(|n| world.route(exchange, &key(n)).unwrap());
+        routes.inspect(|route| assert_eq!(route.len(), 1)).flatten().collect()
+    };
+    assert_eq!(reached("x-local-random", |_| "same".into()), queues);
+    assert_eq!(reached("x-modulus-hash", |n| n.to_string()), queues);
+    assert_eq!(reached("x-modulus-hash", |_| "same".into()).len(), 1);
+
+    let elsewhere = Routes::of_node(NodeId(2));
+    elsewhere.reset(&world.state);
+    assert_eq!(elsewhere.route("/", "x-local-random", &[""], None), Some(vec![]));
+
+    let history = world.state.exchange("/", "x-recent-history").unwrap().history().unwrap();
+    for no_store in [false, true] {
+        let headers = FieldTable::from([("x-recent-history-no-store", Wire::Bool(no_store))]);
+        let route = world.with_headers("x-recent-history", &[""], headers).unwrap();
+        assert_eq!((route.contains(&history), route.len()), (!no_store, 3 - usize::from(no_store)));
     }
 }

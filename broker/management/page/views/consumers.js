@@ -30,8 +30,15 @@ const COLUMNS = [
     number: true,
     show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
   },
+  {
+    name: 'Ack timeout',
+    sort: 'consumer_timeout',
+    number: true,
+    off: true,
+    show: (row) => (row.consumer_timeout ? `${number(row.consumer_timeout)} ms` : 'none'),
+  },
 ];
-const FIELDS = ['queue', 'consumer_tag', 'channel_details', 'ack_required', 'prefetch_count'];
+const FIELDS = ['queue', 'consumer_tag', 'channel_details', 'ack_required', 'prefetch_count', 'consumer_timeout'];
 const ORDER = { sort: 'queue.name' };
 
 export default () => ({

@@ -16,7 +16,10 @@ const TYPES = [
   ['fanout', 'fanout: all bound queues'],
   ['headers', 'headers: header match'],
   ['x-consistent-hash', 'x-consistent-hash: one queue, chosen by hash'],
+  ['x-modulus-hash', 'x-modulus-hash: one queue, chosen by hash modulo their number'],
   ['x-random', 'x-random: one queue, chosen at random'],
+  ['x-local-random', 'x-local-random: one queue on the publisher’s node'],
+  ['x-recent-history', 'x-recent-history: all bound queues; new bindings get the latest messages'],
   ['x-delayed-message', 'x-delayed-message: delayed by the x-delay header'],
 ];
 
@@ -88,6 +91,7 @@ const add = () =>
         options: [
           ['alternate-exchange', 'Exchange for unroutable messages'],
           ['x-delayed-type', 'Routing type of a delayed-message exchange, such as direct'],
+          ['x-recent-history-length', 'Number of messages that a recent-history exchange keeps (default: 20)'],
         ],
       },
     ],

@@ -28,6 +28,7 @@ const KEYS = [
   ['delivery-limit', 'Number of redeliveries before a message is dropped or dead-lettered'],
   ['dead-letter-exchange', 'Exchange for messages that are rejected, expire or exceed a limit'],
   ['dead-letter-routing-key', 'Routing key for dead-lettered messages'],
+  ['dead-letter-strategy', 'For quorum queues: at-least-once keeps dead letters that have no route'],
   ['alternate-exchange', 'Exchange for messages that a matching exchange cannot route'],
   ['max-age', 'Retention period of a stream, such as 7D'],
   ['consumer-timeout', 'Milliseconds within which a consumer must acknowledge a delivery'],

@@ -22,8 +22,11 @@ export const ARGUMENTS = [
   ['x-max-priority', 'Highest supported message priority, up to 255'],
   ['x-single-active-consumer', 'If true, messages are delivered to one consumer at a time'],
   ['x-delivery-limit', 'Number of redeliveries before a message is dropped or dead-lettered'],
+  ['x-consumer-timeout', 'Milliseconds within which a consumer must acknowledge a delivery'],
+  ['x-dead-letter-strategy', 'For quorum queues: at-least-once keeps dead letters that have no route'],
+  ['x-quorum-initial-group-size', 'Number of replicas of a quorum queue'],
+  ['x-initial-cluster-size', 'Number of replicas of a stream'],
   ['x-max-age', 'Retention period of a stream, such as 7D or 12h'],
-  ['x-stream-max-segment-size-bytes', 'Maximum segment size of a stream. Retention deletes isDelete segments.'],
 ];
 
 /** @param {any} queue */

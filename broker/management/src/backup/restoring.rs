@@ -61,7 +61,7 @@ fn find(catalog: &State, vhost: &str, name: &str) -> Result<Target, ApiError> {
     let found = named(catalog, vhost, name);
     let missing = || ApiError::missing(format!("no queue '{name}' in vhost '{vhost}'"));
     let (queue, found) = found.and_then(|id| Some((id, catalog.queue(id)?))).ok_or_else(missing)?;
-    Ok(Target { queue, is_stream: found.is_stream(), is_room: found.waiting_room_of.is_some() })
+    Ok(Target { queue, is_stream: found.is_stream(), is_room: found.is_delay_queue() })
 }
 
 /// The queue that the messages were saved from, as leaders remember it.

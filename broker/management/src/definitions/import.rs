@@ -10,7 +10,7 @@ use warren_broker::hashes;
 use warren_broker::owned::Owned;
 use warren_broker::passwords::hash;
 use warren_broker::ports::ProposalError;
-use warren_broker::vhosts::Metadata;
+use warren_broker::vhosts::{Metadata, with_default_type};
 use warren_membership::catalog::{
     Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, ParameterKey,
     Refusal, State, TopicPermissions,
@@ -43,12 +43,12 @@ const KINDS: [&str; 10] = [
 
 const NAMED: Field = must("name", Kind::Text, "its name");
 const QUEUE: &[Field] =
-    &[NAMED, must("durable", Kind::Flag, ""), must("auto_delete", Kind::Flag, ""), may("arguments", Kind::Object, "")];
+    &[NAMED, may("durable", Kind::Flag, ""), may("auto_delete", Kind::Flag, ""), may("arguments", Kind::Object, "")];
 const EXCHANGE: &[Field] = &[
     NAMED,
     must("type", Kind::Text, ""),
-    must("durable", Kind::Flag, ""),
-    must("auto_delete", Kind::Flag, ""),
+    may("durable", Kind::Flag, ""),
+    may("auto_delete", Kind::Flag, ""),
     may("internal", Kind::Flag, ""),
     may("arguments", Kind::Object, ""),
 ];
@@ -365,7 +365,7 @@ impl Draft {
             vhost,
             name: body.text_or_empty("name").to_owned(),
             kind: ExchangeKind::parse(kind).ok_or_else(|| Refusal::UnknownExchangeType(kind.to_owned()))?,
-            durable: body.flag("durable"),
+            durable: is_durable(&body),
             auto_delete: body.flag("auto_delete"),
             internal: body.flag("internal"),
             arguments: arguments(&body)?,
@@ -385,7 +385,7 @@ impl Draft {
             vhost,
             name: body.text_or_empty("name").to_owned(),
             server_named: body.text_or_empty("name").starts_with("amq.gen"),
-            durable: body.flag("durable"),
+            durable: is_durable(&body),
             exclusive: false,
             auto_delete: body.flag("auto_delete"),
             arguments: arguments(&body)?,
@@ -393,6 +393,9 @@ impl Draft {
             live: vec![self.owner.process],
         };
         self.note(place, notes);
+        // An explicit "undefined" asks for the default type. A queue without the argument is a classic one.
+        let is_undefined = said.get("x-queue-type").is_some_and(|kind| kind == "undefined");
+        let declare = if is_undefined { with_default_type(&self.trial, declare) } else { declare };
         self.try_out(place, Command::DeclareQueue(declare));
         Ok(())
     }
@@ -508,6 +511,11 @@ pub(crate) fn current(cluster: &dyn Cluster, command: Command) -> Command {
         }
         other => other,
     }
+}
+
+/// As in RabbitMQ, queues and exchanges in definitions are durable by default.
+fn is_durable(body: &Body) -> bool {
+    body.flag("durable") || !body.has("durable")
 }
 
 fn arguments(body: &Body) -> Result<Arguments, ApiError> {

@@ -75,7 +75,7 @@ async fn replace(cluster: &dyn Cluster, by: &str, policies: &[Policy]) -> Result
         let (revision, same) = {
             let catalog = cluster.catalog();
             let now = catalog.policies();
-            (now.revision(), now.revision() > 0 && same_policies(now.iter(), policies))
+            (now.revision(), now.revision() > 0 && same_policies(&catalog, policies, catalog.version()))
         };
         if same {
             return Ok(applied(revision, false));
@@ -96,19 +96,24 @@ async fn replace(cluster: &dyn Cluster, by: &str, policies: &[Policy]) -> Result
     }
 }
 
-/// Whether the catalog has the file's policies, except for all those of vhosts that do not exist.
-fn lacks_only_future_vhosts(catalog: &State, file: &[Policy]) -> bool {
+/// Whether the catalog differs from the file only because of the upgrade to version 8. The upgrade removes
+/// the policies of vhosts that do not exist, and does not add the settings that version 7 ignored.
+fn is_left_by_upgrade(catalog: &State, file: &[Policy]) -> bool {
     let present: Vec<Policy> = file.iter().filter(|policy| catalog.vhost(&policy.vhost).is_ok()).cloned().collect();
-    present.len() < file.len() && same_policies(catalog.policies().iter(), &present)
+    !same_policies(catalog, file, catalog.version())
+        && [(&present[..], catalog.version()), (&present, 7), (file, 7)]
+            .into_iter()
+            .any(|(policies, version)| same_policies(catalog, policies, version))
 }
 
-fn same_policies<'a>(now: impl Iterator<Item = &'a Policy>, wanted: &[Policy]) -> bool {
-    let key = |policy: &&'a Policy| (policy.vhost.clone(), policy.name.clone());
-    let mut now: Vec<&Policy> = now.collect();
-    now.sort_by_key(key);
-    let mut wanted: Vec<&Policy> = wanted.iter().collect();
-    wanted.sort_by_key(|policy| (policy.vhost.clone(), policy.name.clone()));
-    now == wanted
+/// Whether the catalog has these policies, in the form in which that version stores them.
+fn same_policies(catalog: &State, wanted: &[Policy], version: u32) -> bool {
+    let sorted = |mut policies: Vec<Policy>| {
+        policies.sort_by_key(|policy| (policy.vhost.clone(), policy.name.clone()));
+        policies
+    };
+    sorted(catalog.policies().iter().cloned().collect())
+        == sorted(wanted.iter().map(|policy| policy.clone().for_version(version)).collect())
 }
 
 /// Follows the file until the task is dropped. `memory` is the file in which the node records,
@@ -218,11 +223,10 @@ impl Follower {
         let path = self.path.display().to_string();
         let never_any = cluster.catalog().policies().revision() == 0;
         let is_upgraded = cluster.catalog().deletes_policies_with_vhost();
-        // The upgrade removes the file's policies for future vhosts along with those of deleted vhosts.
         let must_restore = is_upgraded
             && !self.checked_after_upgrade
             && self.handled == Some(hash)
-            && lacks_only_future_vhosts(&cluster.catalog(), &file.policies);
+            && is_left_by_upgrade(&cluster.catalog(), &file.policies);
         if must_restore || self.told || self.handled.map_or(never_any, |handled| handled != hash) {
             match apply(cluster, events::BROKER, &file.policies).await {
                 Ok(applied) => {
@@ -247,7 +251,7 @@ impl Follower {
         }
         let (revision, same) = {
             let catalog = cluster.catalog();
-            (catalog.policies().revision(), same_policies(catalog.policies().iter(), &file.policies))
+            (catalog.policies().revision(), same_policies(&catalog, &file.policies, catalog.version()))
         };
         if same {
             self.why_not = None;

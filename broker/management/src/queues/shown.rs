@@ -49,7 +49,9 @@ pub(super) fn declared(
         say("members", json!(replicas.iter().filter_map(name).collect::<Vec<_>>()));
         say("online", json!(replicas.iter().filter(|node| is_up(node)).filter_map(name).collect::<Vec<_>>()));
         if kind == QueueType::Quorum {
-            let limit = queue.plan.limits.delivery_limit;
+            let argument = queue.arguments.get("x-delivery-limit").and_then(|limit| limit.as_integer());
+            let by_policy = queue.plan.limits.delivery_limit.map(i64::from);
+            let limit = argument.filter(|limit| *limit >= 0).into_iter().chain(by_policy).min();
             say("delivery_limit", limit.map_or_else(|| "unlimited".into(), Value::from));
         }
     }

@@ -92,7 +92,7 @@ fn by_leader(api: &Api, copies: &[Copy]) -> BTreeMap<NodeId, (Vec<usize>, Vec<Wa
     let find = |copy: &Copy| {
         let queue = backup::named(&catalog, &copy.vhost, &copy.name)?;
         let known = catalog.queue(queue)?;
-        let is_room = known.waiting_room_of.is_some();
+        let is_room = known.is_delay_queue();
         Some((known.assignment.leader?.node, Wanted { queue, from: copy.next, has_room: copy.has_room, is_room }))
     };
     let mut shares = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();

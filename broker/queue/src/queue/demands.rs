@@ -87,7 +87,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         excess
     }
 
-    /// Moves a ready message without priority behind all messages that are in the queue now.
+    /// Moves a ready message behind all messages that are in the queue now.
     pub fn move_to_back(&mut self, offset: u64) {
         self.ready.move_to_back(offset, self.next);
     }
@@ -159,5 +159,19 @@ mod tests {
             queue.settled(offset);
         }
         assert!(queue.timetable.runs() < 3_000, "{} runs", queue.timetable.runs());
+    }
+
+    #[test]
+    fn high_messages_get_two_of_three_deliveries_and_cannot_block_the_queue() {
+        let mut queue: Queue<u8> = Queue::new(Window::default(), [], 0, 0);
+        queue.adopt(&Rules { two_priorities: true, ..Rules::default() });
+        for offset in 0..9 {
+            queue.arrived(Arrival { offset, priority: u8::from(offset >= 3), due: None, weight: 1, body: 1 });
+        }
+        queue.set_watermark(9);
+        queue.open();
+        queue.move_to_back(3);
+        let order: Vec<u64> = std::iter::from_fn(|| queue.get(0, 1, 0)).map(|got| got.offset).collect();
+        assert_eq!(order, [4, 5, 0, 6, 7, 1, 8, 2, 3]);
     }
 }

@@ -163,7 +163,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         next: u64,
         inherited: u64,
     ) -> Self {
-        let mut ready = Lanes::default();
+        let mut ready = Lanes::new(next);
         for range in live {
             ready.insert_range(range);
         }
@@ -205,8 +205,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Applies changed rules.
     pub fn adopt(&mut self, rules: &Rules) {
-        self.ready.up_to(rules.max_priority);
-        self.ready.count_bodies(rules.max_bytes.is_some());
+        self.ready.adopt(rules);
         self.resting.in_room = rules.kind == Kind::Delayed;
         self.consumers.adopt(rules);
         if self.open {

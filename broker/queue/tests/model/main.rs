@@ -96,8 +96,10 @@ fn rules() -> impl Strategy<Value = Rules> {
     let flags = (any::<bool>(), any::<bool>());
     let ruled = (0u8..4, flags, prop::option::of(0u64..6), prop::option::of(0u64..60)).prop_map(
         |(max_priority, (single_active, shared), max_length, max_bytes)| Rules {
-            max_priority,
+            max_priority: if shared { 0 } else { max_priority },
+            two_priorities: shared,
             single_active,
+            preempts: shared,
             shared,
             max_length,
             max_bytes,
@@ -140,7 +142,7 @@ proptest! {
                     for (priority, ttl, body) in coming {
                         let (due, body) = (ttl.map(|ttl| model.now + u64::from(ttl)), u32::from(body));
                         queue.arrived(Arrival { offset: model.next, priority, due, weight: 10, body });
-                        let lane = priority.min(model.rules.max_priority);
+                        let lane = priority.min(model.rules.max_priority + u8::from(model.rules.two_priorities));
                         model.messages.insert(model.next, ModelMessage { lane, due, body, ..inherited });
                         model.next += 1;
                     }

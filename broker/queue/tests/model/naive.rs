@@ -111,8 +111,11 @@ impl Model {
             && (c.options.no_ack || c.options.prefetch == 0 || held < c.options.prefetch)
     }
 
-    /// Consumers that have gained room go to the end of the line.
+    /// Consumers that have gained room go to the end of the line, and an idle active consumer yields.
     pub(super) fn settle_rooms(&mut self) {
+        if self.active.is_some() && !self.messages.values().any(|m| m.place.holder() == self.active) {
+            self.active = self.challenger().or(self.active);
+        }
         for i in 0..self.consumers.len() {
             let room = self.room(&self.consumers[i]);
             if room && !self.consumers[i].had_room {
@@ -132,6 +135,7 @@ impl Model {
         (0..self.consumers.len())
             .filter(|i| self.consumers[*i].had_room && self.consumers[*i].options.site.is_none())
             .filter(|i| !self.rules.single_active || self.active == Some(self.consumers[*i].key))
+            .filter(|_| self.challenger().is_none())
             .min_by_key(|i| (Reverse(self.consumers[*i].options.priority), self.consumers[*i].since))
     }
 
@@ -154,11 +158,21 @@ impl Model {
         }
     }
 
+    /// The first reachable consumer of the highest priority, if it outranks the active one.
+    fn challenger(&self) -> Option<u8> {
+        let active = self.local().find(|c| self.rules.preempts && self.active == Some(c.key))?;
+        let higher = self.local().filter(|c| !c.suspended && c.options.priority > active.options.priority);
+        higher.min_by_key(|c| Reverse(c.options.priority)).map(|c| c.key)
+    }
+
     pub(super) fn ready(&self) -> impl Iterator<Item = (u64, &ModelMessage)> {
         self.messages.iter().filter(|(_, m)| m.place == Place::Ready).map(|(o, m)| (*o, m))
     }
 
     pub(super) fn head(&self) -> Option<u64> {
+        if self.rules.two_priorities && (self.next - self.ready().count() as u64) % 3 == 2 {
+            return self.ready().next().map(|(o, _)| o);
+        }
         self.ready().min_by_key(|(o, m)| (Reverse(m.lane), *o)).map(|(o, _)| o)
     }
 

@@ -39,6 +39,7 @@ pub(super) struct Intake {
 /// Whether these rules need to examine every message.
 fn asks(rules: &Rules) -> bool {
     rules.max_priority > 0
+        || rules.two_priorities
         || rules.message_ttl.is_some()
         || rules.max_bytes.is_some()
         || rules.releases_keys
@@ -208,7 +209,7 @@ fn examine(queue: &mut Queue<ConsumerKey>, rules: &Rules, time: u64, offset: u64
 }
 
 fn arrival(rules: &Rules, time: u64, offset: u64, message: &Message, properties: Option<&Properties>) -> Arrival {
-    let priority = properties.filter(|_| rules.max_priority > 0).and_then(Properties::priority).unwrap_or(0);
+    let priority = properties.and_then(Properties::priority).unwrap_or(0);
     let wait = if rules.kind == Kind::Delayed {
         let headers = properties.and_then(Properties::headers);
         Some(headers.and_then(|headers| delay::read(&headers)).unwrap_or(0).into())
@@ -218,7 +219,7 @@ fn arrival(rules: &Rules, time: u64, offset: u64, message: &Message, properties:
     };
     Arrival {
         offset,
-        priority: priority.min(rules.max_priority),
+        priority: if rules.two_priorities { u8::from(priority > 4) } else { priority.min(rules.max_priority) },
         due: wait.map(|wait| time.saturating_add(wait)),
         weight: super::weight(message),
         body: u32::try_from(message.body.len()).unwrap_or(u32::MAX),

@@ -5,17 +5,22 @@
 //!
 //! - `pages.rs` keeps parts of the log in memory, shared by all readers
 //! - `fetching.rs` finds and reads the log entries that readers need next
+//! - `filter.rs` selects the messages that a reader with a filter gets
 
 mod fetching;
+mod filter;
 mod pages;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 use warren_queue::stream::{Excess, Readers, Retention, Span};
 use warren_queue::{Kind, Rules};
-use warren_queue_messages::{Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, ToEntry, ToLeader};
+use warren_queue_messages::{
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, StreamFilter, ToEntry, ToLeader,
+};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
@@ -44,6 +49,7 @@ pub(crate) struct Stream {
     retention: Retention,
     /// Exists once the inherited log is committed.
     readers: Option<Readers<ConsumerKey>>,
+    filters: FxHashMap<ConsumerKey, Box<StreamFilter>>,
     pages: Pages,
     fetching: Fetching,
     outboxes: Outboxes,
@@ -53,6 +59,9 @@ pub(crate) struct Stream {
     /// Messages that wait until the inherited log is committed. Their number is bounded, as each
     /// entry node sends each consumer and open request only once.
     waiting: VecDeque<(Process, ToLeader)>,
+    /// Counts of a history that wait until the earlier publishes, which end at this offset, are committed.
+    /// A new binding would otherwise miss a message that was routed just before it.
+    counting: Vec<(Process, u64, Offset)>,
     departed: Departed,
     origins: Origins,
     /// When retention was last checked, and whether the log has grown since.
@@ -78,11 +87,13 @@ impl Stream {
             rules: Arc::clone(rules),
             retention: Retention { max_bytes: rules.max_bytes, max_age },
             readers: None,
+            filters: FxHashMap::default(),
             pages: Pages::default(),
             fetching: Fetching::default(),
             outboxes: Outboxes::default(),
             held_back: Vec::new(),
             waiting: VecDeque::new(),
+            counting: Vec::new(),
             departed: Departed::default(),
             origins: Origins::default(),
             looked: None,
@@ -107,9 +118,13 @@ impl Stream {
         self.readers.as_ref().map(|readers| (readers.len() as u32, readers.unacked()))
     }
 
+    fn is_bounded(&self) -> bool {
+        self.retention.is_bounded() || self.rules.history_length.is_some()
+    }
+
     /// When to check retention next, if that is needed.
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
-        let looks = self.retention.max_age.is_some() || (self.grown && self.retention.is_bounded());
+        let looks = self.retention.max_age.is_some() || (self.grown && self.is_bounded());
         let next = self.looked.map_or(clock.now, |at| at.plus_micros(RETENTION_EVERY));
         (self.readers.is_some() && looks && !self.rules.standby).then_some(next)
     }
@@ -123,6 +138,7 @@ impl Stream {
     /// all open requests.
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.waiting.retain(|(from, _)| from.node != node);
+        self.counting.retain(|(from, ..)| from.node != node);
         self.held_back.retain(|(to, _)| *to != node);
         self.detach(|process| process.node == node);
     }
@@ -144,6 +160,7 @@ impl Stream {
             if whose(key.process) {
                 readers.detach(&key);
                 self.fetching.forget(&key);
+                self.filters.remove(&key);
             }
         }
     }
@@ -200,6 +217,10 @@ impl Stream {
             ToLeader::Cancel { consumer } => {
                 readers.detach(&consumer);
                 self.fetching.forget(&consumer);
+                self.filters.remove(&consumer);
+            }
+            ToLeader::Count { request } if self.rules.history_length.is_some() => {
+                self.counting.push((from, request, replica.next_offset()));
             }
             ToLeader::Count { request } => {
                 let (ready, consumers) = (replica.queue_state().live().len(), readers.len() as u32);
@@ -230,7 +251,9 @@ impl Stream {
     /// Attaches a reader, which begins anew or goes on where its entry node says that it was.
     fn attach(&mut self, spec: &ConsumerSpec, replica: &Replica) {
         let Some(readers) = &mut self.readers else { return };
-        let (from, unacked) = spec.reading.map_or((ReadFrom::Next, 0), |reading| (reading.from, reading.unacked));
+        let reading = spec.reading.as_ref();
+        let (from, unacked) = reading.map_or((ReadFrom::Next, 0), |reading| (reading.from, reading.unacked));
+        self.filters.extend(reading.and_then(|reading| Some((spec.key, reading.filter.clone()?))));
         let (first, end) = (first(replica.queue_state()), readers.end());
         let next = match from {
             ReadFrom::First => Some(first),
@@ -302,6 +325,10 @@ impl Stream {
         for (from, message) in std::mem::take(&mut self.waiting) {
             self.take(from, message, log.replica);
         }
+        let (end, ready) = (log.queue_state().next_offset(), log.queue_state().live().len());
+        for (from, request, _) in self.counting.extract_if(.., |(.., awaited)| *awaited <= end) {
+            self.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
+        }
         if !self.rules.standby {
             self.retain(log, cluster);
         }
@@ -315,7 +342,7 @@ impl Stream {
     fn retain(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         let looked_lately = self.looked.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_EVERY);
         let grows_old = self.retention.max_age.is_some();
-        if !self.retention.is_bounded() || looked_lately || !(self.grown || grows_old) {
+        if !self.is_bounded() || looked_lately || !(self.grown || grows_old) {
             return;
         }
         self.looked = Some(cluster.now);
@@ -324,6 +351,15 @@ impl Stream {
         // Uncommitted parts do not count, so that the newest part, which always stays, is a
         // committed one.
         let end = log.queue_state().next_offset();
+        if let Some(length) = self.rules.history_length {
+            // These messages were copies, so they do not count as discarded.
+            let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
+            if !excess.is_empty() {
+                self.kept_from = excess.end;
+                log.propose(Proposal::SettleRanges { ranges: vec![excess], reason: SettleReason::Dropped });
+            }
+            return;
+        }
         let parts = log.replica.parts(Offset(from)).take_while(|(first, ..)| *first < end);
         let spans = parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time });
         let Some(Excess { keep_from: keep, too_large }) = self.retention.excess(cluster.wall, spans) else { return };
@@ -348,7 +384,8 @@ impl Stream {
                 readers.gave(&turn.key, std::iter::empty(), next, false);
                 continue;
             }
-            let Some(taken) = self.pages.take(next, turn.messages, turn.bytes) else {
+            let filter = self.filters.get(&turn.key).map(Box::as_ref);
+            let Some(taken) = self.pages.take(next, turn.messages, turn.bytes, filter) else {
                 readers.gave(&turn.key, std::iter::empty(), next, true);
                 if next > turn.next {
                     self.fetching.unplace(&turn.key);

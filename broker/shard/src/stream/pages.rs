@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use warren_queue_messages::StreamFilter;
 use warren_replication::message::Message;
 use warren_replication::record;
 use warren_replication::types::{Index, Offset};
 
+use super::filter::matches;
 use crate::bodies::Budget;
 use crate::settings::Settings;
 
@@ -60,25 +62,24 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// The messages from `next` on, up to the end of their page and within these limits. `None` if
+    /// The matching messages from `next` on, up to the end of their page and within these limits. `None` if
     /// the message is not in memory.
-    pub(super) fn take(&mut self, next: u64, most: usize, bytes: u64) -> Option<Taken> {
+    pub(super) fn take(&mut self, next: u64, most: usize, bytes: u64, filter: Option<&StreamFilter>) -> Option<Taken> {
         let (_, page) = self.pages.range_mut(..=next).next_back().filter(|(_, page)| next < page.end())?;
         self.clock += 1;
         page.used = self.clock;
         let begin = page.messages.partition_point(|(offset, _)| offset.0 < next);
-        let mut weight = 0;
-        let messages: Vec<_> = page.messages[begin..]
-            .iter()
-            .take(most)
-            .take_while(|(_, message)| {
-                let goes = weight < bytes;
+        let (mut messages, mut weight, mut next) = (Vec::new(), 0, next);
+        for (offset, message) in &page.messages[begin..] {
+            if messages.len() >= most || weight >= bytes {
+                break;
+            }
+            next = offset.0 + 1;
+            if filter.is_none_or(|filter| matches(filter, message)) {
                 weight += message.weight() as u64;
-                goes
-            })
-            .cloned()
-            .collect();
-        let next = messages.last().map_or(next, |(offset, _)| offset.0 + 1);
+                messages.push((*offset, message.clone()));
+            }
+        }
         Some(Taken { then: (next >= page.end()).then_some(page.then), messages, next })
     }
 

@@ -81,6 +81,7 @@ pub(super) fn policy(name: &str, pattern: &str, priority: i64, replicas: Replica
         max_age: None,
         consumer_timeout: None,
         delayed_retry: Default::default(),
+        keeps_dead_letters: false,
         trace: false,
         prepared: None,
     }

@@ -114,6 +114,8 @@ enum Event {
     Renewed(Result<Grants, TokenError>),
     Alarm,
     Tick,
+    /// Time to check consumer timeouts between two ticks.
+    Check,
     Quiet,
     /// Time to check whether a client that is held back has disconnected.
     Look,
@@ -166,6 +168,7 @@ where
             publishes: false,
             owns_queues: false,
             barriers_until: None,
+            next_check: None,
             is_ending: false,
             confirming: Vec::new(),
             first_sequence: 1,
@@ -242,6 +245,7 @@ where
                     self.on_frames()?;
                 }
                 Event::Tick => self.on_tick()?,
+                Event::Check => self.check_channels()?,
                 Event::Quiet => {
                     self.wire.frames.rest();
                     self.ctx.out.rest();
@@ -280,6 +284,7 @@ where
         let moved = *received + ctx.out.written();
         let until = closing.or(*expires);
         let (look, late) = (is_held_back.then(|| Instant::now() + LOOK), ctx.barriers_until);
+        let check = ctx.next_check;
         let has_room = ctx.out.len() < ctx.server.settings.outbox_budget;
         tokio::select! {
             read = wire.reader.read_buf(wire.frames.buffer()), if may_read => Event::Read(read),
@@ -291,6 +296,7 @@ where
             _ = ticks.tick() => Event::Tick,
             () = quiet.fallen(moved) => Event::Quiet,
             () = at(look) => Event::Look,
+            () = at(check) => Event::Check,
             () = at(until) => Event::Tick,
             renewed = next_renewal(renewing), if renewing.is_some() => Event::Renewed(renewed),
             () = at(late) => Event::Late,
@@ -314,7 +320,7 @@ where
             (true, true) => "blocked",
         };
         let open = self.channels.values().filter_map(|slot| match slot {
-            Slot::Open(channel) => Some(channel.report()),
+            Slot::Open(channel) => Some(channel.report(&self.ctx)),
             _ => None,
         });
         let mut channels: Vec<ChannelReport> = open.collect();
@@ -461,6 +467,17 @@ where
         }
     }
 
+    fn check_channels(&mut self) -> Result<(), End> {
+        let now = Instant::now();
+        self.ctx.next_check = None;
+        let open = self.channels.iter().filter(|(_, slot)| matches!(slot, Slot::Open(_)));
+        let numbers: Vec<u16> = open.map(|(number, _)| *number).collect();
+        for number in numbers {
+            self.on_channel(number, |channel, ctx| channel.on_tick(ctx, now))?;
+        }
+        Ok(())
+    }
+
     fn on_tick(&mut self) -> Result<(), End> {
         let now = Instant::now();
         if let (Some(grants), true) = (self.ctx.access.token(), self.expires.is_some_and(|at| at <= now)) {
@@ -470,11 +487,7 @@ where
             // The clock was put back.
             self.expires = Some(expiry(grants));
         }
-        let open = self.channels.iter().filter(|(_, slot)| matches!(slot, Slot::Open(_)));
-        let numbers: Vec<u16> = open.map(|(number, _)| *number).collect();
-        for number in numbers {
-            self.on_channel(number, |channel, ctx| channel.on_tick(ctx, now))?;
-        }
+        self.check_channels()?;
         if !self.heartbeat.wanted {
             return Ok(());
         }

@@ -198,3 +198,37 @@ async fn a_policy_may_give_a_queue_another_time_out() {
         assert!((timeout..timeout + 31).contains(&elapsed), "{queue}: {elapsed} s");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_timeout_comes_from_the_consumer_then_the_queue_and_its_policy() {
+    let node = Node::with(Settings { consumer_timeout: Duration::from_secs(2), ..Settings::default() });
+    let text = "name = \"p\"\npattern = \"^capped\"\nlimits = { consumer-timeout = \"6s\" }\n";
+    let policies = vec![toml::from_str::<PolicySource>(text).unwrap().try_into().unwrap()];
+    node.broker.agree(Command::ApplyPolicies { revision: 1, policies });
+    let arguments = |seconds: Option<i32>| -> FieldTable {
+        seconds
+            .map(|seconds| FieldTable::from([("x-consumer-timeout", Value::I32(seconds * 1_000))]))
+            .unwrap_or_default()
+    };
+    for (name, of_queue, of_consumer, expected) in [
+        ("a", 9, None, 9),
+        ("b", 4, Some(7), 7),
+        ("capped.a", 9, None, 6),
+        ("capped.b", 4, None, 4),
+        ("capped.c", 0, None, 6),
+    ] {
+        let (mut client, queue) = (node.channel().await, short(name));
+        let declare =
+            queue::Declare { queue: queue.clone(), arguments: arguments(Some(of_queue)), ..Default::default() };
+        client.send(1, declare).await;
+        client.method().await;
+        client.publish_to(1, name, b"x").await;
+        client.send(1, basic::Consume { queue, arguments: arguments(of_consumer), ..Default::default() }).await;
+        client.method().await;
+        client.delivery().await;
+        let begin = tokio::time::Instant::now();
+        let (_, method) = client.method_within(Duration::from_secs(120)).await;
+        assert!(matches!(method, Method::ChannelClose(_)), "{method:?}");
+        assert!((expected..expected + 2).contains(&begin.elapsed().as_secs()), "{name}: {:?}", begin.elapsed());
+    }
+}

@@ -1,0 +1,104 @@
+//! Replays the history of an `x-recent-history` exchange to the destination of a new binding. The
+//! binding is created first, so a message that is published meanwhile can arrive twice, and ahead of
+//! older messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use warren_amqp::Properties;
+use warren_membership::catalog::{Bind, Command, DestinationName, history};
+use warren_queue_messages::ReadFrom;
+use warren_replication::message::Message;
+use warren_replication::types::{Offset, QueueId};
+
+use crate::local_channel::{Gone, LocalChannel};
+use crate::ports::{Broker, Proposal, ProposalError};
+
+/// The most messages that are replayed at a time. The stream's delivery window limits their bytes.
+const BATCH: u32 = 256;
+/// How long the history's stream may take to answer. This covers a failover.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Proposes a client's command. For a binding to a recent-history exchange, the answer comes when the
+/// destination has the history.
+pub fn propose(broker: &Arc<dyn Broker>, by: &str, command: Command) -> Proposal {
+    let replay = if let Command::Bind(bind) = &command { Replay::of(broker, bind) } else { None };
+    let proposal = broker.propose(by, command);
+    let Some(replay) = replay else { return proposal };
+    // The binding outlives a client that disconnects, so the replay has its own task.
+    let task = tokio::spawn(async move {
+        let outcome = proposal.await?;
+        match replay.run().await {
+            Ok(()) | Err(Stopped::Deleted) => Ok(outcome),
+            Err(Stopped::Timeout) => Err(ProposalError::Unavailable(format!(
+                "the binding was created, but the history of exchange '{}' is unavailable",
+                replay.bind.exchange
+            ))),
+        }
+    });
+    Box::pin(async move { task.await.unwrap_or_else(|error| Err(ProposalError::Unavailable(error.to_string()))) })
+}
+
+/// Why a replay is incomplete.
+enum Stopped {
+    Deleted,
+    Timeout,
+}
+
+struct Replay {
+    broker: Arc<dyn Broker>,
+    bind: Bind,
+    stream: QueueId,
+    length: u64,
+}
+
+impl Replay {
+    /// `None` if the source has no history.
+    fn of(broker: &Arc<dyn Broker>, bind: &Bind) -> Option<Self> {
+        let catalog = broker.catalog();
+        let source = catalog.exchange(&bind.vhost, &bind.exchange).ok()?;
+        let (stream, length) = (source.history()?, history::length(&source.arguments));
+        Some(Self { broker: Arc::clone(broker), bind: bind.clone(), stream, length })
+    }
+
+    async fn run(&self) -> Result<(), Stopped> {
+        let mut channel = LocalChannel::open(Arc::clone(&self.broker));
+        if answer(channel.count(self.stream)).await? == 0 {
+            return Ok(());
+        }
+        let newest = answer(channel.read(self.stream, ReadFrom::Last, 1)).await?;
+        let end = newest.last().map_or(0, |(offset, _)| offset.0 + 1);
+        let mut next = end.saturating_sub(self.length);
+        loop {
+            let messages = answer(channel.read(self.stream, ReadFrom::Offset(Offset(next)), BATCH)).await?;
+            next = messages.last().map_or(end, |(offset, _)| offset.0 + 1);
+            let messages = messages.into_iter().filter(|(offset, _)| offset.0 < end);
+            let publishes: Vec<_> = messages.map(|(_, message)| (self.targets(&message), message)).collect();
+            // A full queue refuses replayed messages like any others.
+            channel.publish_each(publishes).await;
+            if next >= end {
+                return Ok(());
+            }
+            // The first batch passes an alarm, because consumers have to bind before they can relieve it.
+            let _ = self.broker.blocked().wait_for(Option::is_none).await;
+        }
+    }
+
+    fn targets(&self, message: &Message) -> Vec<QueueId> {
+        let (exchange, key) = match &self.bind.destination {
+            DestinationName::Queue(queue) => ("", queue.as_str()),
+            DestinationName::Exchange(exchange) => {
+                (exchange.as_str(), std::str::from_utf8(&message.routing_key).unwrap_or_default())
+            }
+        };
+        let properties = Properties::parse(&message.properties).ok();
+        let routes = self.broker.routing().route(&self.bind.vhost, exchange, &[key], properties.as_ref());
+        // Exchanges can be bound in a cycle.
+        routes.into_iter().flatten().filter(|target| *target != self.stream).collect()
+    }
+}
+
+async fn answer<T>(request: impl Future<Output = Result<T, Gone>>) -> Result<T, Stopped> {
+    timeout(READ_TIMEOUT, request).await.map_err(|_| Stopped::Timeout)?.map_err(|Gone| Stopped::Deleted)
+}
