@@ -1,6 +1,6 @@
 //! Writes the headers of a dead message as RabbitMQ does (`rabbit_dead_letter`). `x-death`
 //! has one table for each queue and reason by which the message died, the latest first. The headers
-//! `x-first-death-…` never change.
+//! `x-first-death-…` never change, and `x-last-death-…` are replaced at each death.
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
@@ -12,9 +12,8 @@ use crate::first_death;
 use crate::routing::copies;
 
 const X_DEATH: &str = "x-death";
-const FIRST_REASON: &str = "x-first-death-reason";
-const FIRST_QUEUE: &str = "x-first-death-queue";
-const FIRST_EXCHANGE: &str = "x-first-death-exchange";
+const FIRST: [&str; 3] = ["x-first-death-reason", "x-first-death-queue", "x-first-death-exchange"];
+const LAST: [&str; 3] = ["x-last-death-reason", "x-last-death-queue", "x-last-death-exchange"];
 const COUNT: &str = "count";
 const QUEUE: &str = "queue";
 const REASON: &str = "reason";
@@ -81,13 +80,17 @@ fn enter(headers: &mut Fields, mut death: Fields) {
         death.insert(0, (name(COUNT), Value::I64(1)));
         death
     };
+    let copy = |headers: &mut Fields, names: [&'static str; 3], death: &Fields| {
+        for (header, of) in names.into_iter().zip([REASON, QUEUE, "exchange"]) {
+            if let Some(value) = field(death, of) {
+                set(headers, header, value.clone());
+            }
+        }
+    };
+    copy(headers, LAST, &death);
     let deaths = match field(headers, X_DEATH) {
         None => {
-            for (first, of) in [(FIRST_REASON, REASON), (FIRST_QUEUE, QUEUE), (FIRST_EXCHANGE, "exchange")] {
-                if let Some(value) = field(&death, of).cloned() {
-                    set(headers, first, value);
-                }
-            }
+            copy(headers, FIRST, &death);
             vec![new(death)]
         }
         Some(Value::Array(before)) => {
@@ -236,7 +239,7 @@ mod tests {
     /// What RabbitMQ 3.10.8 wrote when a message was rejected from `dq1` to
     /// exchange `dlx`, from there to `dq2`, on to `dq3`, to `dq2` again and to
     /// `dq3` again: every field with its type, in its order. The order of the
-    /// tables is that of RabbitMQ 4, the latest death first.
+    /// tables, latest death first, and `x-last-death-…` are those of RabbitMQ 4.
     #[test]
     fn headers_are_those_that_rabbitmq_writes() {
         let published = PropertiesBuilder {
@@ -250,12 +253,18 @@ mod tests {
             ("x-first-death-exchange", text("")),
             ("x-first-death-queue", text("dq1")),
             ("x-first-death-reason", text("rejected")),
-            ("z", Value::from(1)),
         ];
         let written = |cc: bool, deaths: &[&FieldTable]| {
+            let last = [(LAST[2], "exchange"), (LAST[1], QUEUE), (LAST[0], REASON)]
+                .map(|(name, of)| (name, deaths[0].get(of).unwrap()));
             let deaths = Value::Array(deaths.iter().map(|death| Value::Table((*death).clone())).collect());
             let cc = cc.then(|| ("CC", keys(&["cc2x"])));
-            let fields = cc.into_iter().chain([("x-death", deaths)]).chain(first.clone());
+            let fields = cc
+                .into_iter()
+                .chain([("x-death", deaths)])
+                .chain(first.clone())
+                .chain(last)
+                .chain([("z", Value::from(1))]);
             fields.map(|(name, value)| (Bytes::from_static(name.as_bytes()), value)).collect::<FieldTable>()
         };
         let in_dq1 = FieldTable::from([
@@ -295,7 +304,8 @@ mod tests {
         assert_eq!(headers(&three), written(false, &[&in_dq3, &in_dq2(1), &in_dq1]));
         // A repeated death keeps its fields, and its count grows.
         let four = die(&three, "dq2", to("", Some("dq3")));
-        assert_eq!(headers(&four), written(false, &[&in_dq2(2), &in_dq3, &in_dq1]));
+        assert_eq!(headers(&four).get(X_DEATH), written(false, &[&in_dq2(2), &in_dq3, &in_dq1]).get(X_DEATH));
+        assert_eq!(LAST.map(|name| headers(&four).get(name).unwrap()), ["rejected", "dq2", ""].map(text));
     }
 
     /// `BCC` stays hidden from clients. The message is routed by it again, unless the queue sets a
@@ -331,7 +341,7 @@ mod tests {
         let one = |death: FieldTable| Value::Array(FieldArray::from_iter([Value::Table(death)]));
         // An `x-death` that is not an array is replaced, but this does not count as the first death.
         let junk = die(FieldTable::from([("x-death", text("junk"))]));
-        assert_eq!(junk, FieldTable::from([("x-death", one(fresh))]));
+        assert_eq!((junk.get(X_DEATH), junk.get(FIRST[0])), (Some(one(fresh)), None));
 
         let foreign =
             FieldTable::from([("queue", text("other")), ("reason", text("rejected")), ("count", Value::I32(7))]);
