@@ -100,7 +100,7 @@ class Current(unittest.TestCase):
         self.until("closed", lambda: all(holder.is_closed for holder in holders.values()))
         self.assertEqual([eventually("requeued", lambda queue=queue: self.get(queue)) for queue in holders], ["job"] * 3)
         self.assertTrue(patient.is_open)
-        self.assertEqual([row["consumer_timeout"] for row in self.cluster.nodes[0].get("/api/consumers")], [600_000])
+        self.assertEqual(self.field("timed.not", "consumer_details")[0]["consumer_timeout"], 600_000)
 
     def test_stream_filters(self):
         self.declare("colours", STREAM | HERE)
@@ -115,6 +115,26 @@ class Current(unittest.TestCase):
         self.declare("no.stream")
         with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "invalid arg 'x-stream-filter'"):
             self.listen(self.open(1), "no.stream", {"x-stream-filter": "r"})
+
+    def test_a_stream_consumer_may_reject_and_a_publisher_may_use_any_delivery_mode(self):
+        self.declare("rejected", STREAM)
+        self.publish("rejected", *"abc", delivery_mode=0)
+        reader = self.open(1)
+        got = self.listen(reader, "rejected", {"x-stream-offset": "first"}, ack=False)
+        self.until("the prefetch is used", lambda: len(got) == 2)
+        reader.basic_nack(1)
+        self.until("delivered", lambda: len(got) == 3)
+        self.assertEqual(got, list("abc"))
+
+    def test_a_local_shovel_moves_messages(self):
+        for queue in ("shovel.from", "shovel.to"):
+            self.declare(queue)
+        self.publish("shovel.from", "x")
+        value = {"src-protocol": "local", "src-uri": "amqp://", "src-queue": "shovel.from",
+                 "dest-protocol": "local", "dest-uri": "amqp://", "dest-queue": "shovel.to"}
+        self.assertEqual(self.http("PUT", "parameters/shovel/%2F/local", {"value": value}), 201)
+        self.addCleanup(self.http, "DELETE", "parameters/shovel/%2F/local")
+        eventually("moved", lambda: self.get("shovel.to"))
 
     def test_a_higher_priority_replaces_the_active_consumer_when_that_is_done(self):
         self.declare("single", QUORUM | {"x-single-active-consumer": True})

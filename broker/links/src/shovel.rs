@@ -92,8 +92,11 @@ pub(super) fn plan(
     let given = definition;
     for (key, protocol) in [("src-protocol", &given.src_protocol), ("dest-protocol", &given.dest_protocol)] {
         match protocol.as_deref() {
-            None | Some("amqp091") => {}
-            Some(other) => return Err(format!("{key}: protocol {other:?} is not supported, expected \"amqp091\"")),
+            // A URI without a host already connects within the process.
+            None | Some("amqp091" | "local") => {}
+            Some(other) => {
+                return Err(format!("{key}: protocol {other:?} is not supported, expected \"amqp091\" or \"local\""));
+            }
         }
     }
     let source = SourcePlan {

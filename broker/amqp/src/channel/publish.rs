@@ -80,7 +80,7 @@ impl Channel {
             tally.routed += reached;
             tally.dropped += u64::from(reached == 0 && !method.mandatory);
         });
-        if targets.is_empty() && method.mandatory {
+        if reached == 0 && method.mandatory {
             self.tell(ctx, |tally| tally.returned += 1);
             let (exchange, routing_key) = (method.exchange.clone(), method.routing_key.clone());
             give_back(ctx, self.number, exchange, routing_key, &properties, &body);

@@ -8,7 +8,7 @@ use warren_shard::step::Local;
 
 use super::barrier::{Barrier, Left};
 use super::unacked::{Held, UnknownTag};
-use super::{Channel, Waiting};
+use super::{Channel, Waiting, streams};
 use crate::connection::context::Context;
 use crate::connection::fault::Fault;
 
@@ -52,11 +52,7 @@ impl Channel {
             return Ok(());
         }
         let before = self.unacked.len();
-        if self.streams.is_empty() {
-            self.unacked.take(tag, multiple, |_, held| fate.meet(&mut ctx.batch, held))?;
-        } else {
-            self.settle_among_streams(ctx, tag, multiple, fate)?;
-        }
+        self.unacked.take(tag, multiple, |_, held| streams::meet(&self.streams, ctx, self.number, held, fate))?;
         let given_up = (before - self.unacked.len()) as u64;
         match fate {
             Fate::Requeued => self.tell(ctx, |tally| tally.requeued += given_up),

@@ -35,43 +35,6 @@ impl Channel {
         }
     }
 
-    /// Like `settle`, for a client that may hold messages of streams. These can only be
-    /// acknowledged, which gives their consumer credit.
-    pub(super) fn settle_among_streams(
-        &mut self,
-        ctx: &mut Context,
-        tag: u64,
-        multiple: bool,
-        fate: Fate,
-    ) -> Result<(), Fault> {
-        let (streams, number) = (&self.streams, self.number);
-        let mut refused = None;
-        self.unacked.take(tag, multiple, |_, held| {
-            refused = refused.take().or(meet(streams, ctx, number, held, fate));
-        })?;
-        self.refused_settle(ctx, refused.cloned().as_deref())
-    }
-
-    /// The same for the deliveries that a transaction settles.
-    pub(super) fn settle_of_transaction(
-        &self,
-        ctx: &mut Context,
-        settles: impl IntoIterator<Item = (Held, Fate)>,
-    ) -> Result<(), Fault> {
-        let mut refused = None;
-        for (held, fate) in settles {
-            refused = refused.or(meet(&self.streams, ctx, self.number, held, fate));
-        }
-        self.refused_settle(ctx, refused.map(String::as_str))
-    }
-
-    fn refused_settle(&self, ctx: &Context, stream: Option<&str>) -> Result<(), Fault> {
-        match stream {
-            Some(name) => Err(not_for_streams("basic.nack and basic.reject", ctx.access.queue(name)).into()),
-            None => Ok(()),
-        }
-    }
-
     /// Fails if the client holds messages of a stream, because these cannot be requeued.
     pub(super) fn refuse_to_recover(&self, ctx: &Context) -> Result<(), Fault> {
         if self.streams.is_empty() {
@@ -84,20 +47,12 @@ impl Channel {
     }
 }
 
-/// Settles or returns a delivery. If it is from a stream that does not support this, returns the stream's name.
-fn meet<'a>(
-    streams: &'a FxHashMap<QueueId, String>,
-    ctx: &mut Context,
-    channel: u16,
-    held: Held,
-    fate: Fate,
-) -> Option<&'a String> {
-    match (streams.get(&held.queue), held.consumer) {
-        (None, _) => fate.meet(&mut ctx.batch, held),
-        (Some(_), Some(consumer)) if fate == Fate::Acked => {
-            ctx.batch.credit(held.queue, ctx.consumer_key(channel, consumer));
-        }
-        (refused, _) => return refused,
+/// Settles or returns a delivery. A message cannot be removed from a stream or returned to it, so every
+/// outcome only gives the consumer credit, as in RabbitMQ 4.
+pub(super) fn meet(streams: &FxHashMap<QueueId, String>, ctx: &mut Context, channel: u16, held: Held, fate: Fate) {
+    if streams.is_empty() || !streams.contains_key(&held.queue) {
+        fate.meet(&mut ctx.batch, held);
+    } else if let Some(consumer) = held.consumer {
+        ctx.batch.credit(held.queue, ctx.consumer_key(channel, consumer));
     }
-    None
 }

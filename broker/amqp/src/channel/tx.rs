@@ -17,7 +17,7 @@ use super::barrier::Barrier;
 use super::publish::Routed;
 use super::settle::Fate;
 use super::unacked::Held;
-use super::{Channel, Waiting};
+use super::{Channel, Waiting, streams};
 use crate::connection::context::Context;
 use crate::connection::fault::Fault;
 
@@ -111,7 +111,9 @@ impl Channel {
         if let Some(settles) = settles {
             let requeued = settles.iter().filter(|(_, _, fate)| *fate == Fate::Requeued);
             let queues: FxHashSet<QueueId> = requeued.map(|(_, held, _)| held.queue).collect();
-            self.settle_of_transaction(ctx, settles.into_iter().map(|(_, held, fate)| (held, fate)))?;
+            for (_, held, fate) in settles {
+                streams::meet(&self.streams, ctx, self.number, held, fate);
+            }
             commit.barrier = self.behind(ctx, queues);
         }
         if !commit.publishes.is_empty() || self.confirms.waiting() > 0 || !commit.barrier.is_over() {

@@ -183,7 +183,7 @@ fn parse(properties: &Bytes) -> Result<Properties, OperationError> {
     })
 }
 
-/// Checks that the properties can be decoded, that the expiration, the delivery mode, the sequence and the
+/// Checks that the properties can be decoded, that the expiration, the sequence and the
 /// wish for notices are valid, and that the user id is the user's own, unless this user may impersonate others.
 fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> bool) -> Result<Asks, OperationError> {
     let properties = parse(properties)?;
@@ -192,10 +192,6 @@ fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> 
         if let Some(why) = expiration_error(&text) {
             return Err(OperationError::PreconditionFailed(format!("invalid expiration '{text}': {why}")));
         }
-    }
-    if let Some(mode) = properties.delivery_mode().filter(|mode| !matches!(mode, 1 | 2)) {
-        let text = format!("invalid message: {{delivery_mode_unknown,{mode}}}");
-        return Err(OperationError::PreconditionFailed(text));
     }
     match properties.user_id() {
         Some(named) if named != access.user.as_bytes() && !may_impersonate() => {
