@@ -159,11 +159,17 @@ class Current(unittest.TestCase):
         self.policy("keeps", {"delivery-limit": 7}, "operator-policies")
         self.assertEqual(self.field("keeps", "effective_policy_definition")["delivery-limit"], 7)
 
-    def test_an_initial_group_size_outlasts_a_change_of_policies(self):
+    def test_arguments_and_operator_policies_set_the_number_of_replicas(self):
         self.declare("sized", QUORUM | {"x-quorum-initial-group-size": 1})
         self.declare("sized.stream", STREAM | {"x-initial-cluster-size": 2})
         self.policy("sized", {"max-length": 5})
         self.assertEqual([len(self.field(queue, "members")) for queue in ("sized", "sized.stream")], [1, 2])
+        self.assertEqual(self.policy("sized", {"target-group-size": 2, "queue-version": 2}, "operator-policies"), 201)
+        self.assertEqual(len(self.field("sized", "members")), 2)
+        for own, expected in ((1, 2), (3, 3)):
+            self.policy("sized", {"target-group-size": own})
+            self.assertEqual(len(self.field("sized", "members")), expected)
+            self.assertEqual(self.field("sized", "effective_policy_definition")["target-group-size"], expected)
 
     def test_a_local_random_exchange_prefers_the_publishers_node(self):
         self.channel.exchange_declare("near", "x-local-random")

@@ -35,7 +35,7 @@ pub(super) const PUT: &[Field] = &[
 ];
 
 /// The keys that an operator's policy may have.
-const CAPS: [&str; 9] = [
+const CAPS: [&str; 15] = [
     "expires",
     "message-ttl",
     "max-length",
@@ -45,6 +45,12 @@ const CAPS: [&str; 9] = [
     "delivery-limit",
     "overflow",
     "target-group-size",
+    "queue-version",
+    "queue-leader-locator",
+    "queue-master-locator",
+    "ha-mode",
+    "ha-params",
+    "ha-sync-mode",
 ];
 
 /// The definitions of all policies, by vhost and name.
@@ -87,7 +93,13 @@ impl Definitions {
             // A negative limit means none, and so is the highest.
             let rank = |limit: &Value| limit.as_i64().map(i64::cast_unsigned);
             let lower = |own: &Value| rank(own).zip(rank(value)).is_some_and(|(own, cap)| own <= cap);
-            if !definition.get(cap).is_some_and(lower) {
+            let stays = |own: &Value| match cap.as_str() {
+                "target-group-size" | "ha-params" => !own.is_number() || !lower(own),
+                "ha-mode" => value != "all",
+                "ha-sync-mode" | "queue-leader-locator" | "queue-master-locator" => true,
+                _ => lower(own),
+            };
+            if !definition.get(cap).is_some_and(stays) {
                 definition.insert(cap.clone(), value.clone());
             }
         }

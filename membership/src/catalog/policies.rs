@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{
-    ApplyTo, Group, Leaders, Link, MinInSync, Placement, Plan, Policy, PrimaryBackup, QueueType, Replicas,
+    ApplyTo, Group, Leaders, Link, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType, Replicas,
 };
 use warren_replication::types::{NodeId, Process, QueueId};
 
@@ -147,7 +147,19 @@ impl Policies {
         let policy = self.matching(vhost, queue, kind).next();
         let mut plan = policy.map_or_else(|| Plan::unnamed(lasting), |policy| policy.plan(lasting));
         if let Some(operator) = self.operators(vhost, queue, kind) {
-            plan.limits = plan.limits.under(&operator.limits);
+            let limits = plan.limits.under(&operator.limits);
+            if let Some(Mode::Mirror(mirror)) = &operator.mode {
+                if policy.is_none_or(|policy| policy.mode.is_none()) {
+                    plan = Plan { policy: plan.policy, ..operator.plan(lasting) };
+                } else if let Placement::Mirrored(own) = &mut plan.placement {
+                    match (&*own, &mirror.replicas) {
+                        (Replicas::Count(count), Replicas::Count(min)) => *own = Replicas::Count(*count.max(min)),
+                        (Replicas::Count(_), Replicas::All) => *own = Replicas::All,
+                        _ => {}
+                    }
+                }
+            }
+            plan.limits = limits;
         }
         plan
     }
@@ -348,7 +360,7 @@ fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool) -> Plan 
 }
 
 /// The plan that policies give a queue, adjusted to the queue's arguments. `group_size` applies unless
-/// the policy has a replication mode.
+/// a policy has a replication mode.
 fn plan(
     policies: &Policies,
     vhost: &str,
@@ -361,7 +373,11 @@ fn plan(
     let kind = arguments::queue_type(arguments);
     let mut plan = policies.plan(vhost, name, kind, durable && !exclusive);
     if let Some(size) = group_size
-        && policies.matching(vhost, name, kind).next().is_none_or(|policy| policy.mode.is_none())
+        && policies
+            .matching(vhost, name, kind)
+            .take(1)
+            .chain(policies.operators(vhost, name, kind))
+            .all(|policy| policy.mode.is_none())
     {
         plan.placement = Placement::Mirrored(Replicas::Count(size));
     }

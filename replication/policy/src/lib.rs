@@ -51,8 +51,8 @@ pub struct Policy {
     pub limits: Limits,
     /// The links of its queues or exchanges to other brokers or sites.
     pub link: Option<Link>,
-    /// Whether this is an operator policy. As in RabbitMQ, it only caps the limits of the policy that is in
-    /// force as well.
+    /// Whether this is an operator policy. As in RabbitMQ, it caps the limits of the policy that is in
+    /// force as well, and sets a minimum of replicas.
     pub operator: bool,
     /// The exchange that gets the messages that an exchange cannot route.
     pub alternate_exchange: Option<String>,

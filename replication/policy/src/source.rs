@@ -47,7 +47,7 @@ pub struct PolicySource {
     /// RabbitMQ's keys, instead of a mode and limits.
     #[serde(default)]
     pub definition: Option<Definition>,
-    /// Whether this is an operator policy, which only caps limits.
+    /// Whether this is an operator policy, which caps limits and sets a minimum of replicas.
     #[serde(default)]
     pub operator: bool,
     /// Settings of mode `remote`. `mirror` may be set too, and says where queues live.
@@ -389,8 +389,9 @@ impl TryFrom<PolicySource> for Policy {
                 }
             }
         };
-        if source.operator && (Meaning { limits: Limits::default(), ..meaning.clone() }) != Meaning::default() {
-            return invalid("operator", "an operator policy can only set limits");
+        let mode = meaning.mode.clone().filter(|mode| !matches!(mode, Mode::Mirror(_)));
+        if source.operator && (Meaning { limits: Limits::default(), mode, ..meaning.clone() }) != Meaning::default() {
+            return invalid("operator", "an operator policy can only set limits and mirroring");
         }
         if says_nothing && meaning == Meaning::default() {
             return invalid("mode", "is missing: a policy needs a `mode`, `limits`, or a `definition`");

@@ -138,7 +138,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
-            _ if self.keeps_dead_letters => 8,
+            _ if self.keeps_dead_letters || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,
             _ if self.trace || self.prepared.is_some() => 3,
             Some(StoredLink::More(..)) => 1,
