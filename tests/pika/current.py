@@ -234,6 +234,7 @@ class Current(unittest.TestCase):
         declarer.exchange_declare("recent", "x-recent-history", arguments={"x-recent-history-length": 3})
         self.declare("ranked", QUORUM | HERE, declarer)
         self.declare("filtered", STREAM | HERE, declarer)
+        self.declare("alone", QUORUM | HERE | {"x-quorum-initial-group-size": 1}, declarer)
         self.connections.pop().close()
         for queue in ("x-recent-history:recent", "ranked", "filtered"):
             self.assertEqual(eventually("in sync", in_sync(leader, queue, 3))["leader"], leader.name)
@@ -244,8 +245,12 @@ class Current(unittest.TestCase):
         self.assertEqual(self.get("ranked"), "A")
         eventually("settled", lambda: self.field("ranked", "messages") == 9)
         got = self.listen(self.open(1), "filtered", {"x-stream-filter": "yes"})
+        checks = ["reached-target-cluster-size", "protocol-listener/amqp,http", "quorum-queues-without-elected-leaders/all-vhosts/",
+                  "quorum-queues-without-elected-leaders/vhost/%2F/pattern/ranked"]
+        self.assertEqual([self.http("GET", f"health/checks/{check}") for check in checks], [200] * 4)
         leader.kill()
         try:
+            eventually("reported", lambda: [self.http("GET", f"health/checks/{check}") for check in checks] == [503, 200, 503, 200])
             self.assertEqual(self.drain("ranked"), "BaCDbEFcd")
             for value in ("no", "yes"):
                 self.publish("filtered", value, headers={"x-stream-filter-value": value})

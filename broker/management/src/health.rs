@@ -45,11 +45,11 @@ pub(super) async fn ready(Shared(api): Shared<Api>) -> Response {
     }
 }
 
-fn ok() -> Json<Value> {
+pub(super) fn ok() -> Json<Value> {
     Json(json!({ "status": "ok" }))
 }
 
-fn failed(reason: &str, mut more: Value) -> Response {
+pub(super) fn failed(reason: &str, mut more: Value) -> Response {
     more["status"] = "failed".into();
     more["reason"] = reason.into();
     (StatusCode::SERVICE_UNAVAILABLE, Json(more)).into_response()
@@ -117,15 +117,22 @@ pub(super) async fn port(Shared(api): Shared<Api>, Path(port): Path<String>) -> 
 }
 
 pub(super) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<String>) -> Response {
-    let wanted = match protocol.as_str() {
+    let canonical = |name| match name {
         "amqp091" | "amqp0-9-1" => "amqp",
         "amqps" => "amqp/ssl",
         other => other,
     };
+    let wanted: Vec<&str> = protocol.split(',').map(canonical).collect();
     let protocols: Vec<&str> = api.cluster.listeners().into_iter().map(|(protocol, _)| protocol).collect();
-    match protocols.contains(&wanted) {
-        true => Json(json!({ "status": "ok", "protocol": wanted })).into_response(),
-        false => failed("no listener for this protocol", json!({ "missing": wanted, "protocols": protocols })),
+    let missing: Vec<&str> = wanted.iter().copied().filter(|name| !protocols.contains(name)).collect();
+    // RabbitMQ 4.1 introduced lists. A single protocol keeps the earlier form of the response.
+    match (&wanted[..], missing.is_empty()) {
+        ([one], true) => Json(json!({ "status": "ok", "protocol": one })).into_response(),
+        (_, true) => Json(json!({ "status": "ok", "protocols": protocols })).into_response(),
+        (wanted, false) => {
+            let missing = if let [one] = wanted { json!(one) } else { json!(missing) };
+            failed("no listener for this protocol", json!({ "missing": missing, "protocols": protocols }))
+        }
     }
 }
 

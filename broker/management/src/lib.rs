@@ -34,6 +34,7 @@ mod bindings;
 mod body_limit;
 pub mod client;
 mod clients;
+mod cluster_checks;
 mod common;
 pub mod definitions;
 mod dialect;

@@ -32,7 +32,9 @@ const ACTION: &[Field] = &[may("action", Kind::Text, "sync, cancel_sync, elect o
 
 /// All operations of the API.
 pub(super) fn table() -> Operations {
-    standby::routes(links(cluster(resources(clients_and_messages(people(checks(Operations::new())))))))
+    standby::routes(links(cluster(resources(clients_and_messages(people(checks(super::cluster_checks::routes(
+        Operations::new(),
+    ))))))))
 }
 
 /// The router of the whole API.
