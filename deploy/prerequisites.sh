@@ -49,6 +49,7 @@ clients)
 java)
     need javac default-jdk-headless
     need mvn maven
+    need mariadb-install-db mariadb-server
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || missing+=(postgresql)
     ;;
 drills)
@@ -58,6 +59,7 @@ drills)
     ;;
 delivery)
     need redis-server redis-server
+    need mariadb-install-db mariadb-server
     # Debian keeps a server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || need postgres postgresql
     ;;
@@ -74,6 +76,7 @@ page)
     ;;
 rust)
     need redis-server redis-server
+    need mariadb-install-db mariadb-server
     ;;
 deb)
     need dh debhelper

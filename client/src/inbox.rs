@@ -48,8 +48,8 @@ pub enum AdmitError {
     Database(#[source] DatabaseError),
 }
 
-/// A database that keeps inboxes. `warren-client` has [`Postgres`](crate::Postgres) and
-/// [`Sqlite`](crate::Sqlite); implement this for others.
+/// A database that keeps inboxes. `warren-client` has [`Postgres`](crate::Postgres),
+/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite); implement this for others.
 pub trait Store: Send + Sync + 'static {
     /// The connection of the consumer's transaction.
     type Connection: Send;
@@ -100,7 +100,7 @@ impl<S: Store> Inbox<S> {
     /// Whether the message is new. If it is, its id is noted in this transaction.
     ///
     /// # Errors
-    /// See [`AdmitError`].
+    /// See [`AdmitError`]. A connection that is not in a transaction is a database error.
     pub async fn admit(&self, connection: &mut S::Connection, message: &Delivery) -> Result<bool, AdmitError> {
         let id = message.message_id();
         if id.is_empty() {

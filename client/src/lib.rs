@@ -23,7 +23,7 @@
 //!
 //! # Features
 //!
-//! - `postgres`, `sqlite`: outboxes and inboxes in the application's database
+//! - `mysql`, `postgres`, `sqlite`: outboxes and inboxes in the application's database
 //! - `redis`: an inbox in Redis
 //! - `messagepack`, `protobuf`: bodies beside JSON
 //! - `metrics`: counts and times for the recorder that the application has installed
@@ -35,6 +35,8 @@ mod consumer;
 pub mod inbox;
 mod lease;
 mod message;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod nodes;
 mod notice;
 mod observe;
@@ -46,7 +48,7 @@ mod prepared;
 mod publisher;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod sql;
 #[cfg(feature = "sqlite")]
 mod sqlite;
@@ -60,6 +62,8 @@ pub use broker::{Broker, ConnectError, Options, Stats};
 pub use consumer::{Consumer, Failure, Running};
 pub use lease::Lease;
 pub use message::{Delivery, Message, MessageError};
+#[cfg(feature = "mysql")]
+pub use mysql::MySql;
 pub use notice::{Notice, Outcome};
 #[cfg(feature = "postgres")]
 pub use postgres::Postgres;
@@ -71,9 +75,9 @@ pub use redis::RedisInbox;
 pub use sqlite::Sqlite;
 pub use topology::Topology;
 
-/// The database library of the features `postgres` and `sqlite`, so that applications use the same
-/// version.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+/// The database library of the features `mysql`, `postgres` and `sqlite`, so that applications use the
+/// same version.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sqlx;
 
 // Compiles what the page for applications shows.

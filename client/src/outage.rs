@@ -5,20 +5,26 @@ use std::iter::successors;
 
 use crate::SendError;
 
-/// The classes and codes of PostgreSQL's errors that say so: no connection, a deadlock or conflict
-/// with other transactions, no resources, a lock that is taken, a server that stops, starts or only
-/// reads.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-const POSTGRES: [&str; 6] = ["08", "40", "53", "55P03", "57P", "25006"];
-/// The same of SQLite's: busy, locked, a failing disk, a full one.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+/// SQLSTATE classes and values: connection failure, transaction conflict, insufficient resources, lock
+/// not available, server stopping or starting, system error, read-only server.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+const STATES: [&str; 7] = ["08", "40", "53", "55P03", "57P", "58", "25006"];
+/// MySQL errors that have only a catch-all state: row changed since the snapshot, disk full, out of
+/// memory, table full, lock wait timeout, read-only server (two codes), connection killed.
+#[cfg(feature = "mysql")]
+const MYSQL: [u16; 8] = [1020, 1021, 1041, 1114, 1205, 1290, 1836, 1927];
+/// MySQL reports a statement above `max_allowed_packet` as a connection failure.
+#[cfg(feature = "mysql")]
+const MYSQL_PACKET_TOO_LARGE: u16 = 1153;
+/// SQLite's result codes: busy, locked, I/O error, disk full.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 const SQLITE: [u32; 4] = [5, 6, 10, 13];
 
 /// Whether a database or the broker cannot be reached or used for now. What the error was made of
 /// counts, too.
 pub(crate) fn is_outage(error: &(dyn Error + 'static)) -> bool {
     successors(Some(error), |error| (*error).source()).any(|error| {
-        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
         if let Some(error) = error.downcast_ref::<sqlx::Error>() {
             return is_database_outage(error);
         }
@@ -26,22 +32,30 @@ pub(crate) fn is_outage(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 fn is_database_outage(error: &sqlx::Error) -> bool {
     use sqlx::Error::{BeginFailed, Database, Io, PoolClosed, PoolTimedOut, Tls, WorkerCrashed};
     match error {
         Io(_) | Tls(_) | PoolTimedOut | PoolClosed | WorkerCrashed | BeginFailed => true,
-        Database(said) => said.code().is_some_and(|code| is_outage_code(&code)),
+        Database(error) => {
+            #[cfg(feature = "mysql")]
+            match error.try_downcast_ref().map(sqlx::mysql::MySqlDatabaseError::number) {
+                Some(MYSQL_PACKET_TOO_LARGE) => return false,
+                Some(number) if MYSQL.contains(&number) => return true,
+                _ => {}
+            }
+            error.code().is_some_and(|code| is_outage_code(&code))
+        }
         _ => false,
     }
 }
 
-/// PostgreSQL's codes have five characters. SQLite's are numbers, whose lowest octet is the kind.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+/// An SQLSTATE has five characters. SQLite's codes are numbers, whose lowest byte is the kind.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 fn is_outage_code(code: &str) -> bool {
     match code.parse::<u32>() {
         Ok(number) if code.len() < 5 => SQLITE.contains(&(number & 0xff)),
-        _ => POSTGRES.iter().any(|class| code.starts_with(class)),
+        _ => STATES.iter().any(|class| code.starts_with(class)),
     }
 }
 
@@ -57,15 +71,15 @@ mod tests {
         assert!(is_outage(&crate::inbox::AdmitError::Database(Box::new(outage))));
     }
 
-    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
     #[test]
     fn databases_say_whether_it_may_work_later() {
         // A snapshot that is too old, a deadlock, a server that starts.
         for code in ["5", "517", "40P01", "57P03", "25006"] {
             assert!(is_outage_code(code), "{code}");
         }
-        // A key that exists, in both; a statement that took too long.
-        for code in ["1555", "23505", "57014"] {
+        // A key that exists, in both; a statement that took too long; a value that is too large for an index.
+        for code in ["1555", "23505", "57014", "54000"] {
             assert!(!is_outage_code(code), "{code}");
         }
         assert!(is_outage(&crate::outbox::SaveError::Database(Box::new(sqlx::Error::PoolTimedOut))));

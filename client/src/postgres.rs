@@ -1,7 +1,7 @@
 //! Outboxes and inboxes in PostgreSQL.
 
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool};
+use sqlx::{Connection, PgConnection, PgPool};
 
 use crate::outbox::DatabaseError;
 use crate::sql::stores;
@@ -10,6 +10,7 @@ const TABLES_EXIST: &str =
     "select to_regclass('warren_outbox') is not null and to_regclass('warren_inbox') is not null";
 /// Who makes the tables at the same time waits for this lock.
 const MAKING_TABLES: i64 = 0x7761_7272_656e;
+const NO_ACTIVE_TRANSACTION: &str = "25P01";
 
 /// The application's PostgreSQL database.
 #[derive(Clone, Debug)]
@@ -40,6 +41,18 @@ impl Postgres {
         sqlx::query("select pg_advisory_xact_lock($1)").bind(MAKING_TABLES).execute(&mut *transaction).await?;
         sqlx::raw_sql(include_str!("../schema/postgres.sql")).execute(&mut *transaction).await?;
         Ok(transaction.commit().await?)
+    }
+}
+
+/// Also detects a transaction that was started with plain SQL: only a transaction allows savepoints.
+async fn is_in_transaction(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
+    if connection.is_in_transaction() {
+        return Ok(true);
+    }
+    match sqlx::raw_sql("savepoint warren; release savepoint warren").execute(connection).await {
+        Ok(_) => Ok(true),
+        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(NO_ACTIVE_TRANSACTION) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

@@ -42,7 +42,8 @@ impl Prepared {
         self.decide("commit").await
     }
 
-    /// Has the message dropped.
+    /// Discards the message. Call this only if the transaction certainly did not commit. After a failed
+    /// COMMIT, drop this value instead, which leaves the decision to the check-back.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -76,10 +77,10 @@ impl Broker {
     /// });
     ///
     /// let prepared = broker.prepare("prepared.orders", Message::to("orders", "order.new").id("17")).await?;
-    /// match commit_the_order().await {
-    ///     Ok(()) => prepared.commit().await?,
-    ///     Err(_) => prepared.rollback().await?,
-    /// }
+    /// // A COMMIT that returns an error may have taken effect, so do not roll the message back. Dropping
+    /// // it leaves the decision to the check-back.
+    /// commit_the_order().await?;
+    /// prepared.commit().await?;
     /// # checks.stop().await;
     /// # Ok(())
     /// # }

@@ -1,29 +1,53 @@
-//! What outboxes and inboxes say in SQL: the same to every database, but for lists of numbers.
+//! The SQL that PostgreSQL and SQLite share, and the helpers that MySQL also uses.
 
-/// Implements the stores of a database. `$among` tells in SQL that a number is in the list `$1`,
-/// which `$numbers` makes.
+/// Without a transaction, the message would count as processed even if its handler then failed.
+pub(crate) const NO_TRANSACTION: &str = "Inbox::admit requires a connection that is in a transaction";
+
+/// Converts a result row to an [`outbox::Row`](crate::outbox::Row). It returns early on an error.
+macro_rules! read_row {
+    ($row:expr) => {{
+        use sqlx::Row as _;
+        crate::outbox::Row {
+            number: $row.try_get("number")?,
+            exchange: $row.try_get("exchange")?,
+            routing_key: $row.try_get("routing_key")?,
+            properties: $row.try_get("properties")?,
+            body: $row.try_get::<Vec<u8>, _>("body")?.into(),
+            attempts: $row.try_get("attempts")?,
+            status: crate::outbox::Status::of($row.try_get("status")?),
+            next_attempt: $row.try_get("next_attempt")?,
+            reason: $row.try_get("reason")?,
+        }
+    }};
+}
+
+pub(crate) use read_row;
+
+/// Implements the stores of a database. `$among` is the SQL condition that a number is in the list
+/// `$1`, which `$numbers` builds. The calling module defines `is_in_transaction`.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 macro_rules! stores {
     ($database:ty, $connection:ty, $row:ty, $among:literal, $numbers:expr) => {
         const _: () = {
             use std::collections::BTreeMap;
 
-            use sqlx::Row as _;
-
             use crate::outbox::{Failed, Row, Status};
             use crate::{inbox, outbox};
 
             fn read(row: &$row) -> Result<Row, sqlx::Error> {
-                Ok(Row {
-                    number: row.try_get("number")?,
-                    exchange: row.try_get("exchange")?,
-                    routing_key: row.try_get("routing_key")?,
-                    properties: row.try_get("properties")?,
-                    body: row.try_get::<Vec<u8>, _>("body")?.into(),
-                    attempts: row.try_get("attempts")?,
-                    status: Status::of(row.try_get("status")?),
-                    next_attempt: row.try_get("next_attempt")?,
-                    reason: row.try_get("reason")?,
-                })
+                Ok(crate::sql::read_row!(row))
+            }
+
+            impl $database {
+                async fn untried(&self, outbox: Option<&str>, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
+                    let found = sqlx::query(concat!(
+                        "select * from warren_outbox where status = 0 and attempts = 0 and number ",
+                        $among,
+                        " and ($2 is null or outbox = $2) order by number limit $3"
+                    ));
+                    let rows = found.bind($numbers(numbers)).bind(outbox).bind(most).fetch_all(&self.pool).await?;
+                    Ok(rows.iter().map(read).collect::<Result<_, _>>()?)
+                }
             }
 
             impl outbox::Store for $database {
@@ -43,15 +67,11 @@ macro_rules! stores {
                 }
 
                 async fn committed(&self, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
-                    let found = sqlx::query(
-                        concat!(
-                            "select * from warren_outbox where status = 0 and attempts = 0 and number ",
-                            $among,
-                            " order by number limit $2"
-                        ),
-                    );
-                    let rows = found.bind($numbers(numbers)).bind(most).fetch_all(&self.pool).await?;
-                    Ok(rows.iter().map(read).collect::<Result<_, _>>()?)
+                    self.untried(None, numbers, most).await
+                }
+
+                async fn committed_in(&self, outbox: &str, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
+                    self.untried(Some(outbox), numbers, most).await
                 }
 
                 async fn due(&self, outbox: &str, now: i64, most: i64) -> Result<Vec<Row>, DatabaseError> {
@@ -123,6 +143,9 @@ macro_rules! stores {
                     fingerprint: &[u8],
                     now: i64,
                 ) -> Result<Option<Vec<u8>>, DatabaseError> {
+                    if !is_in_transaction(connection).await? {
+                        return Err(crate::sql::NO_TRANSACTION.into());
+                    }
                     let noted = sqlx::query(
                         "insert into warren_inbox (consumer, message_id, fingerprint, received) values ($1, $2, $3, $4) \
                          on conflict do nothing",
@@ -144,4 +167,5 @@ macro_rules! stores {
     };
 }
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) use stores;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteRow, SqliteSynchronous};
-use sqlx::{SqliteConnection, SqlitePool};
+use sqlx::{Connection, SqliteConnection, SqlitePool};
 
 use crate::outbox::DatabaseError;
 use crate::sql::stores;
@@ -52,6 +52,19 @@ impl Sqlite {
 fn array(numbers: &[i64]) -> String {
     let numbers: Vec<String> = numbers.iter().map(i64::to_string).collect();
     format!("[{}]", numbers.join(","))
+}
+
+/// Also detects a transaction that was started with plain SQL, such as `begin immediate`: transactions
+/// cannot be nested.
+async fn is_in_transaction(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+    if connection.is_in_transaction() {
+        return Ok(true);
+    }
+    match sqlx::raw_sql("begin; rollback").execute(connection).await {
+        Ok(_) => Ok(false),
+        Err(sqlx::Error::Database(_)) => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 stores!(Sqlite, SqliteConnection, SqliteRow, "in (select value from json_each($1))", array);

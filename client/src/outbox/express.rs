@@ -62,7 +62,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
             waiting.pop_first();
         }
         let numbers: Vec<i64> = waiting.keys().copied().collect();
-        let committed = match shared.store.committed(&numbers, AT_ONCE).await {
+        let committed = match shared.store.committed_in(&shared.name, &numbers, AT_ONCE).await {
             Ok(committed) => committed,
             Err(error) => {
                 tracing::debug!(outbox = shared.name, %error, "cannot look for commits");

@@ -138,8 +138,8 @@ pub struct Failed {
     pub reason: String,
 }
 
-/// A database that keeps outboxes. `warren-client` has [`Postgres`](crate::Postgres) and
-/// [`Sqlite`](crate::Sqlite); implement this for others.
+/// A database that keeps outboxes. `warren-client` has [`Postgres`](crate::Postgres),
+/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite); implement this for others.
 pub trait Store: Send + Sync + 'static {
     /// The connection of the caller's transaction.
     type Connection: Send;
@@ -157,6 +157,18 @@ pub trait Store: Send + Sync + 'static {
 
     /// The rows of these numbers that are committed and were not tried yet, in order, at most so many.
     fn committed(&self, numbers: &[i64], most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
+
+    /// Like [`committed`](Self::committed), but only rows of this outbox. A store must override this if its
+    /// database reuses the number of a row that was rolled back, because another outbox may get that number.
+    fn committed_in(
+        &self,
+        outbox: &str,
+        numbers: &[i64],
+        most: i64,
+    ) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send {
+        let _ = outbox;
+        self.committed(numbers, most)
+    }
 
     /// The rows that are due, the longest waiting first, at most so many.
     fn due(&self, outbox: &str, now: i64, most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;

@@ -8,11 +8,13 @@ use rand::Rng;
 use tempfile::TempDir;
 use tokio::time::timeout;
 use warren_delivery_drill::cluster::Cluster;
+use warren_delivery_drill::mariadb;
 use warren_delivery_drill::part::Part;
 
 use crate::accounts::Account;
 use crate::kills::{Kill, Kills};
 use crate::postgres::Postgres;
+use crate::proxy::Proxy;
 use crate::report::Report;
 use crate::shop::{Error, POLICIES, Shop, Way};
 use crate::{Database, open, redis};
@@ -43,6 +45,9 @@ pub(crate) struct Args {
     /// Where the shop keeps its tables.
     #[arg(long, value_enum, default_value = "postgres")]
     database: Kind,
+    /// Also cut some database connections during COMMIT.
+    #[arg(long)]
+    cut_commits: bool,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -52,6 +57,8 @@ pub(crate) struct Args {
 enum Kind {
     /// A server of the drill's own, which is killed, too.
     Postgres,
+    /// The same with MariaDB.
+    Mariadb,
     /// A file.
     Sqlite,
 }
@@ -72,6 +79,10 @@ pub(crate) async fn run(args: &Args) -> Result<bool, Error> {
             data.disable_cleanup(!matches!(outcome, Ok(true)));
             outcome
         }
+        Kind::Mariadb => {
+            let (server, url) = mariadb::start(folder.path())?;
+            with(args, &folder, vec![server], &url).await
+        }
         Kind::Sqlite => with(args, &folder, Vec::new(), &format!("sqlite:{}/shop.db", folder.path().display())).await,
     };
     if !matches!(outcome, Ok(true)) {
@@ -82,13 +93,15 @@ pub(crate) async fn run(args: &Args) -> Result<bool, Error> {
 }
 
 async fn with(args: &Args, folder: &TempDir, mut parts: Vec<Part>, url: &str) -> Result<bool, Error> {
+    let proxy = if args.cut_commits { Some(Proxy::start(url).await?) } else { None };
     let (redis, redis_url) = redis::start(folder.path())?;
     let cluster = Cluster::start(&args.warren, folder.path(), POLICIES)?;
     parts.push(redis);
     parts.extend(cluster.nodes);
     let (uris, http) = (cluster.uris.join(","), &cluster.http);
-    let run = Run { folder: folder.path(), url, redis: &redis_url, uris, http, warren: &args.warren };
+    let run = Run { folder: folder.path(), url, proxy, redis: &redis_url, uris, http, warren: &args.warren };
     match open(url).await? {
+        Database::MySql(shop) => run.drill(args, "mariadb", shop, parts).await,
         Database::Postgres(shop) => run.drill(args, "postgres", shop, parts).await,
         Database::Sqlite(shop) => run.drill(args, "sqlite", shop, parts).await,
     }
@@ -98,6 +111,8 @@ async fn with(args: &Args, folder: &TempDir, mut parts: Vec<Part>, url: &str) ->
 struct Run<'a> {
     folder: &'a Path,
     url: &'a str,
+    /// Producers and consumers reach the database through it.
+    proxy: Option<Proxy>,
     redis: &'a str,
     uris: String,
     http: &'a [String],
@@ -125,8 +140,13 @@ impl Run<'_> {
             until(&mut parts, &what, async || Ok(!shop.numbers(effect, way).await?.is_empty())).await?;
         }
 
+        if let Some(proxy) = &self.proxy {
+            until(&mut parts, "a cut commit of each kind", async || Ok(proxy.cuts().after_commit > 0)).await?;
+        }
+
         let mut report = Report::new(database, seed, args.time);
         kill(&mut parts, &mut report).await?;
+        report.cuts = self.proxy.as_ref().map(Proxy::stop_cutting);
         let began = Instant::now();
         let settled = self.settle(&shop, &mut parts).await;
         report.settled_after = began.elapsed().as_secs_f64();
@@ -155,7 +175,8 @@ impl Run<'_> {
     fn part(&self, kind: &'static str, number: usize, options: &[&str]) -> Result<Part, Error> {
         let mut command = Command::new(std::env::current_exe()?);
         let name = if kind == "producer" { "produce" } else { "consume" };
-        command.args([name, "--database", self.url, "--broker", &self.uris]).args(options);
+        let database = self.proxy.as_ref().map_or(self.url, |proxy| &proxy.url);
+        command.args([name, "--database", database, "--broker", &self.uris]).args(options);
         Ok(Part::new(kind, command, self.folder.join(format!("{kind}-{number}.log"))))
     }
 

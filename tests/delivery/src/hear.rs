@@ -11,9 +11,13 @@ const NOT_CONSUMED: &str = "insert into journal (what, way, id) values ('not con
 /// Waits for a transaction that is about to take the order. If there is none, there never will be.
 const NEVER: &str = "insert into orders (way, id, is_taken) values ($1, $2, false) on conflict do nothing";
 
+/// The broker repeats every open check-back each second. A single consumer can fall behind that on a
+/// slow machine, and then never catches up.
+const ANSWERERS: usize = 4;
+
 /// Answers and listens until it is dropped.
-pub(crate) fn run<S: Shop>(shop: &S, broker: &Broker) -> (Running, Running) {
-    let answering = {
+pub(crate) fn run<S: Shop>(shop: &S, broker: &Broker) -> (Vec<Running>, Running) {
+    let answering = |_| {
         let shop = shop.clone();
         broker.answer_checks(QUESTIONS, PREPARED, move |question| {
             let shop = shop.clone();
@@ -27,7 +31,7 @@ pub(crate) fn run<S: Shop>(shop: &S, broker: &Broker) -> (Running, Running) {
             async move { note(&shop, &notice).await }
         })
     };
-    (answering, listening)
+    ((0..ANSWERERS).map(answering).collect(), listening)
 }
 
 async fn decide<S: Shop>(shop: &S, question: &Delivery) -> Result<Decision, Failure> {

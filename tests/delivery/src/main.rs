@@ -7,9 +7,9 @@ mod consume;
 mod drill;
 mod hear;
 mod kills;
-mod port;
 mod postgres;
 mod produce;
+mod proxy;
 mod redis;
 mod report;
 mod shop;
@@ -17,7 +17,7 @@ mod shop;
 use std::process::ExitCode;
 
 use clap::Parser;
-use sqlx::PgPool;
+use sqlx::{MySqlPool, PgPool};
 
 use crate::shop::Error;
 
@@ -48,7 +48,7 @@ enum Command {
 /// Where the shop is.
 #[derive(Debug, clap::Args)]
 struct Place {
-    /// postgres://… or sqlite:FILE
+    /// postgres://…, mysql://… or sqlite:FILE
     #[arg(long)]
     database: String,
     /// AMQP URIs, separated by commas.
@@ -58,6 +58,7 @@ struct Place {
 
 /// One of the databases.
 enum Database {
+    MySql(warren_client::MySql),
     Postgres(warren_client::Postgres),
     Sqlite(warren_client::Sqlite),
 }
@@ -66,6 +67,7 @@ enum Database {
 async fn open(url: &str) -> Result<Database, Error> {
     Ok(match url.strip_prefix("sqlite:") {
         Some(file) => Database::Sqlite(warren_client::Sqlite::open(file).await?),
+        None if url.starts_with("mysql:") => Database::MySql(warren_client::MySql::new(MySqlPool::connect_lazy(url)?)),
         None => Database::Postgres(warren_client::Postgres::new(PgPool::connect_lazy(url)?)),
     })
 }
@@ -95,10 +97,12 @@ async fn run(command: Command) -> Result<bool, Error> {
             _ = tokio::signal::ctrl_c() => return Err("interrupted".into()),
         },
         Command::Produce { shop: Place { database, broker }, rate } => match open(&database).await? {
+            Database::MySql(shop) => produce::run(shop, &broker, rate).await?,
             Database::Postgres(shop) => produce::run(shop, &broker, rate).await?,
             Database::Sqlite(shop) => produce::run(shop, &broker, rate).await?,
         },
         Command::Consume { shop: Place { database, broker }, redis } => match open(&database).await? {
+            Database::MySql(shop) => consume::run(shop, &broker, &redis).await?,
             Database::Postgres(shop) => consume::run(shop, &broker, &redis).await?,
             Database::Sqlite(shop) => consume::run(shop, &broker, &redis).await?,
         },

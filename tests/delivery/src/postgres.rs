@@ -7,8 +7,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 use warren_delivery_drill::part::Part;
-
-use crate::port;
+use warren_delivery_drill::port;
 
 /// Where Debian has the programs, in a folder for each version.
 const VERSIONS: &str = "/usr/lib/postgresql";

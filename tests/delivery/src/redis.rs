@@ -4,8 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use warren_delivery_drill::part::Part;
-
-use crate::port;
+use warren_delivery_drill::port;
 
 /// Starts it in a folder, and returns it with its URL. It serves a little later.
 pub(crate) fn start(folder: &Path) -> Result<(Part, String), String> {

@@ -8,6 +8,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
 use crate::accounts::Account;
+use crate::proxy::Cuts;
 
 /// What happened, and whether the accounts balance.
 #[derive(Debug, Serialize)]
@@ -19,6 +20,8 @@ pub(crate) struct Report {
     pub(crate) settled_after: f64,
     /// How many parts of each kind.
     pub(crate) killed: BTreeMap<&'static str, u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cuts: Option<Cuts>,
     pub(crate) accounts: Vec<Account>,
     /// Empty if the accounts balance.
     pub(crate) faults: Vec<String>,
@@ -26,9 +29,12 @@ pub(crate) struct Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { database, seed, seconds, settled_after, killed, accounts, faults } = self;
+        let Self { database, seed, seconds, settled_after, killed, cuts, accounts, faults } = self;
         let killed: Vec<String> = killed.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         writeln!(f, "{database}, {} s, seed {seed}; killed: {}", seconds, killed.join(", "))?;
+        if let Some(Cuts { before_commit, after_commit }) = cuts {
+            writeln!(f, "connections cut during COMMIT: {before_commit} before it took effect, {after_commit} after")?;
+        }
         let mut table = Table::new();
         table.load_style(presets::UTF8_FULL_CONDENSED).set_header([
             "orders",
@@ -63,6 +69,6 @@ impl fmt::Display for Report {
 impl Report {
     pub(crate) fn new(database: &'static str, seed: u64, time: Duration) -> Self {
         let (killed, accounts, faults) = Default::default();
-        Self { database, seed, seconds: time.as_secs(), settled_after: 0.0, killed, accounts, faults }
+        Self { database, seed, seconds: time.as_secs(), settled_after: 0.0, killed, cuts: None, accounts, faults }
     }
 }

@@ -1,10 +1,10 @@
-//! A small shop, in either database: its orders are announced in four ways.
+//! A small shop, in any of the databases: its orders are announced in four ways.
 
 use std::future::Future;
 
 use serde::Serialize;
-use sqlx::{Database, Pool, Transaction};
-use warren_client::{Postgres, Sqlite, Topology, inbox, outbox};
+use sqlx::{AssertSqlSafe, Database, Pool, Row, Transaction};
+use warren_client::{MySql, Postgres, Sqlite, Topology, inbox, outbox};
 
 /// Anything that may go wrong.
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -96,7 +96,7 @@ pub(crate) trait Shop:
         order: i64,
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
 
-    /// Whether the order was taken.
+    /// Whether the prepared order was taken.
     fn has(&self, order: i64) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
 
     /// The numbers that a query finds for a way, which is `$1`.
@@ -111,8 +111,19 @@ pub(crate) trait Shop:
     }
 }
 
+/// Translates a statement for MySQL, whose parameters are positional. The way is a constant, so it
+/// becomes a literal.
+fn for_mysql(statement: &str, way: Way) -> AssertSqlSafe<String> {
+    let statement = statement.replace("$1", &format!("'{}'", way.name())).replace("$2", "?");
+    AssertSqlSafe(match statement.strip_suffix(" on conflict do nothing") {
+        Some(insert) => insert.replacen("insert", "insert ignore", 1),
+        None => statement,
+    })
+}
+
+/// `$query` builds a statement whose `$1` is bound to the way.
 macro_rules! shop {
-    ($store:ty, $sql:ty) => {
+    ($store:ty, $sql:ty, $query:expr) => {
         impl Shop for $store {
             type Sql = $sql;
 
@@ -126,17 +137,17 @@ macro_rules! shop {
                 way: Way,
                 order: i64,
             ) -> Result<u64, sqlx::Error> {
-                let done = sqlx::query(statement).bind(way.name()).bind(order).execute(connection).await?;
+                let done = $query(statement, way).bind(order).execute(connection).await?;
                 Ok(done.rows_affected())
             }
 
             async fn has(&self, order: i64) -> Result<bool, sqlx::Error> {
-                let taken = sqlx::query_scalar::<_, i64>("select count(*) from orders where id = $1 and is_taken");
-                Ok(taken.bind(order).fetch_one(self.pool()).await? == 1)
+                let taken = $query("select id from orders where way = $1 and id = $2 and is_taken", Way::Prepared);
+                Ok(taken.bind(order).fetch_optional(self.pool()).await?.is_some())
             }
 
             async fn numbers(&self, query: &'static str, way: Way) -> Result<Vec<i64>, sqlx::Error> {
-                sqlx::query_scalar(query).bind(way.name()).fetch_all(self.pool()).await
+                $query(query, way).fetch_all(self.pool()).await?.iter().map(|row| row.try_get(0)).collect()
             }
 
             async fn make_tables(&self) -> Result<(), sqlx::Error> {
@@ -150,5 +161,6 @@ macro_rules! shop {
     };
 }
 
-shop!(Postgres, sqlx::Postgres);
-shop!(Sqlite, sqlx::Sqlite);
+shop!(MySql, sqlx::MySql, |statement, way| sqlx::query(for_mysql(statement, way)));
+shop!(Postgres, sqlx::Postgres, |statement: &'static str, way: Way| sqlx::query(statement).bind(way.name()));
+shop!(Sqlite, sqlx::Sqlite, |statement: &'static str, way: Way| sqlx::query(statement).bind(way.name()));

@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod consuming;
+mod mysql;
 mod outbox;
 mod place;
+mod redis;
 mod sending;

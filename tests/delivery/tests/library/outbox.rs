@@ -10,7 +10,7 @@ use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Backoff, Broker, Message, Sqlite, Topology};
 use warren_delivery_drill::part::Part;
 
-use crate::place::{Received, broker, eventually};
+use crate::place::{Received, broker, deliveries, eventually};
 
 async fn database() -> (TempDir, Sqlite) {
     let folder = tempfile::tempdir().unwrap();
@@ -46,6 +46,58 @@ async fn only_what_is_committed_is_sent() {
     }
     eventually("an empty outbox", async || outbox.count().await.unwrap().is_empty().then_some(())).await;
     outbox.stop().await;
+}
+
+#[tokio::test]
+async fn an_outbox_leaves_the_row_of_another_one_alone() {
+    let (_place, broker) = broker(&["outbox.own"]).await;
+    let (_folder, database) = database().await;
+    let outbox = Outbox::open(broker.clone(), database.clone(), "own").await.unwrap();
+    let mut transaction = database.pool().begin().await.unwrap();
+    outbox.save(&mut transaction, &Message::to_queue("outbox.own")).await.unwrap();
+    transaction.rollback().await.unwrap();
+    // This row of the outbox "shop" gets the number of the row that was rolled back.
+    leave(&database, "foreign").await;
+    save(&database, &outbox, Message::to_queue("outbox.own").id("own")).await;
+    assert_eq!(Received::from(&broker, "outbox.own").next().await.message_id(), "own");
+    outbox.stop().await;
+    let foreign = database.list("shop", Status::Sending, 10).await.unwrap();
+    assert_eq!(Vec::from_iter(foreign.iter().map(|row| (row.number, row.attempts))), [(1, 0)]);
+}
+
+#[tokio::test]
+async fn the_tables_of_an_earlier_release_still_work() {
+    let (_place, broker) = broker(&["released", "released.again"]).await;
+    let (_folder, database) = database().await;
+    sqlx::raw_sql(include_str!("../../../../client/tests/release-8a91ded.sql")).execute(database.pool()).await.unwrap();
+    let outbox = Outbox::open(broker.clone(), database.clone(), "ledger").await.unwrap();
+    let mut received = Received::from(&broker, "released");
+    let first = received.next().await;
+    assert_eq!((&first.body[..], first.header("tenant")), (&b"\"tea\""[..], Some(&"acme".into())));
+    while received.next().await.message_id() != "3056000268615686312" {}
+    eventually("an empty outbox", async || outbox.count().await.unwrap().is_empty().then_some(())).await;
+    outbox.stop().await;
+
+    broker.send(Message::to_queue("released.again").id("known").body("an entry")).await.unwrap();
+    let known = Received::from(&broker, "released.again").next().await;
+    let inbox = Inbox::open(database.clone(), "packing").await.unwrap();
+    assert!(!inbox.admit(&mut database.pool().begin().await.unwrap(), &known).await.unwrap());
+}
+
+#[tokio::test]
+async fn an_inbox_requires_a_transaction() {
+    let (_place, broker) = broker(&[]).await;
+    let (_folder, database) = database().await;
+    let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
+    let message = &deliveries(&broker, &["1"]).await[0];
+    let mut connection = database.pool().acquire().await.unwrap();
+    let error = inbox.admit(&mut connection, message).await.unwrap_err();
+    assert!(error.to_string().contains("in a transaction"), "{error}");
+    for _ in 0..2 {
+        sqlx::raw_sql("begin immediate").execute(&mut *connection).await.unwrap();
+        assert!(inbox.admit(&mut connection, message).await.unwrap());
+        sqlx::raw_sql("rollback").execute(&mut *connection).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tokio::sync::mpsc;
-use warren_client::{Broker, Delivery, Running, Topology};
+use warren_client::{Broker, Delivery, Message, Running, Topology};
 use warren_delivery_drill::cluster::Cluster;
 
 /// How long tests wait for something to happen, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const GLANCE: Duration = Duration::from_millis(20);
 
 /// A cluster, for as long as a test holds it.
@@ -36,6 +36,8 @@ fn place() -> Arc<Place> {
     if let Some(place) = shared.upgrade() {
         return place;
     }
+    // This fails if an earlier cluster has installed it.
+    let _ = tracing_subscriber::fmt().with_test_writer().with_env_filter("warn").try_init();
     let folder = tempfile::Builder::new().prefix("warren-library-").tempdir().unwrap();
     let cluster = Cluster::start(&program(), folder.path(), "").unwrap();
     let uris = cluster.uris.join(",");
@@ -67,6 +69,24 @@ pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Opt
         assert!(Instant::now() < deadline, "there was not {what} within {PATIENCE:?}");
         tokio::time::sleep(GLANCE).await;
     }
+}
+
+/// Deliveries of empty messages with these IDs.
+pub(crate) async fn deliveries(broker: &Broker, ids: &[&str]) -> Vec<Delivery> {
+    let queue = format!("deliveries.{}", rand::random::<u64>());
+    let topology = Topology::new().queue(&queue);
+    eventually("a queue", async || broker.declare(&topology).await.ok()).await;
+    let sent = broker.send_all(ids.iter().map(|id| Message::to_queue(&queue).id(*id))).await;
+    assert!(sent.iter().all(Result::is_ok), "{sent:?}");
+    let (mut received, mut deliveries) = (Received::from(broker, &queue), Vec::new());
+    while deliveries.len() < ids.len() {
+        let delivery = received.next().await;
+        // Another test kills a node, which causes redeliveries.
+        if delivery.message_id() == ids[deliveries.len()] {
+            deliveries.push(delivery);
+        }
+    }
+    deliveries
 }
 
 /// What comes from a queue.

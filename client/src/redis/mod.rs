@@ -14,13 +14,16 @@
 //! in the same place as the work: a unique key, or an [`Inbox`](crate::inbox::Inbox) in the
 //! database's transaction.
 
+mod primary;
+
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
-use redis::aio::ConnectionManager;
-use redis::{RedisError, Script};
+use redis::RedisError;
 use sha2::{Digest, Sha256};
 
+use self::primary::{Deployment, Primary};
 use crate::backoff::Backoff;
 use crate::consumer::Failure;
 use crate::inbox::AdmitError;
@@ -34,6 +37,8 @@ const SHORTEST: Duration = Duration::from_secs(1);
 const KNOWN: Duration = Duration::from_secs(7 * 86_400);
 /// How often it is asked for a message that another process handles, and for Redis when it is away.
 const ASK: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(2) };
+/// Connection attempts at startup, since Redis may be starting at the same time.
+const CONNECT_ATTEMPTS: u32 = 7;
 /// Gives a claim another time to live if it still is this process's. With no time left it is given
 /// back.
 const PROLONG: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
@@ -56,7 +61,7 @@ const PROLONG: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 en
 /// ```
 #[derive(Clone)]
 pub struct RedisInbox {
-    redis: ConnectionManager,
+    redis: Arc<Primary>,
     consumer: String,
     lease: Duration,
     known: Duration,
@@ -83,11 +88,57 @@ enum Known {
 impl RedisInbox {
     /// The inbox of a consumer. All instances of it use the same name, other consumers another one.
     ///
+    /// The URI starts with `redis://`, `rediss://` (TLS) or `redis+unix://`. TLS uses the system's root
+    /// certificates, or those in `SSL_CERT_FILE`. If the server redirects a command, it is used as the
+    /// entry point of its cluster.
+    ///
     /// # Errors
-    /// The address is none, or Redis cannot be reached.
+    /// The URI is invalid, or Redis is unreachable or does not accept writes.
     pub async fn connect(uri: &str, consumer: impl Into<String>) -> Result<Self, RedisError> {
-        let redis = redis::Client::open(uri)?.get_connection_manager().await?;
-        Ok(Self { redis, consumer: consumer.into(), lease: LEASE, known: KNOWN })
+        Self::open(Deployment::server(uri)?, consumer.into()).await
+    }
+
+    /// Like [`connect`](Self::connect), with the URIs of several nodes of a Redis Cluster.
+    ///
+    /// # Errors
+    /// A URI is invalid, or the cluster is unreachable or does not accept writes.
+    pub async fn connect_cluster(nodes: &[impl AsRef<str>], consumer: impl Into<String>) -> Result<Self, RedisError> {
+        Self::open(Deployment::cluster(nodes)?, consumer.into()).await
+    }
+
+    /// Like [`connect`](Self::connect), with the primary that Redis Sentinel reports. `primary` has the
+    /// scheme, credentials and database of the data servers, and the service name in place of a host:
+    /// `redis://:password@mymaster/0`.
+    ///
+    /// # Errors
+    /// A URI is invalid, or no sentinel reports a primary that accepts writes.
+    pub async fn connect_sentinel(
+        sentinels: &[impl AsRef<str>],
+        primary: &str,
+        consumer: impl Into<String>,
+    ) -> Result<Self, RedisError> {
+        Self::open(Deployment::sentinel(sentinels, primary)?, consumer.into()).await
+    }
+
+    async fn open(deployment: Deployment, consumer: String) -> Result<Self, RedisError> {
+        let inbox = Self { redis: Arc::new(Primary::new(deployment)), consumer, lease: LEASE, known: KNOWN };
+        // A trial claim detects a replica, a missing permission or a server that is too old. No message has
+        // the empty ID.
+        let mut attempt = 1;
+        loop {
+            match inbox.claim(&inbox.key(""), "").await {
+                Ok(_) => return Ok(inbox),
+                Err(error)
+                    if attempt < CONNECT_ATTEMPTS && (error.is_io_error() || error.code() == Some("LOADING")) => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(ASK.after(attempt)).await;
+            attempt += 1;
+        }
+    }
+
+    fn key(&self, id: &str) -> String {
+        format!("warren.inbox:{}:{id}", self.consumer)
     }
 
     /// Sets for how long handled messages are known. One that comes again later is taken for a new
@@ -121,7 +172,7 @@ impl RedisInbox {
         if id.is_empty() {
             return Err(AdmitError::NoId.into());
         }
-        let key = format!("warren.inbox:{}:{id}", self.consumer);
+        let key = self.key(id);
         let fingerprint = format!("{:x}", Sha256::digest(&message.body));
         // Whose claim it is.
         let mine = format!("{fingerprint} {}", uuid::Uuid::now_v7());
@@ -154,7 +205,7 @@ impl RedisInbox {
     async fn claim(&self, key: &str, mine: &str) -> Result<Known, RedisError> {
         let mut claim = redis::cmd("SET");
         claim.arg(key).arg(mine).arg("NX").arg("GET").arg("PX").arg(millis(self.lease));
-        let there: Option<String> = claim.query_async(&mut self.redis.clone()).await?;
+        let there: Option<String> = self.redis.query(&claim).await?;
         Ok(there.map_or(Known::New, |there| known(&there, mine)))
     }
 
@@ -162,12 +213,12 @@ impl RedisInbox {
     async fn note(&self, key: &str, fingerprint: &str) -> Result<(), RedisError> {
         let mut note = redis::cmd("SET");
         note.arg(key).arg(fingerprint).arg("PX").arg(millis(self.known));
-        note.query_async(&mut self.redis.clone()).await
+        self.redis.query(&note).await
     }
 
     /// Whether the claim was still there.
     async fn prolong(&self, key: &str, mine: &str, time: Duration) -> Result<bool, RedisError> {
-        Script::new(PROLONG).key(key).arg(mine).arg(millis(time)).invoke_async(&mut self.redis.clone()).await
+        self.redis.query(redis::cmd("EVAL").arg(PROLONG).arg(1).arg(key).arg(mine).arg(millis(time))).await
     }
 
     /// Keeps the claim while the work goes on. Never ends.
@@ -203,7 +254,6 @@ fn known(there: &str, mine: &str) -> Known {
 #[allow(clippy::expect_used, clippy::unwrap_used)]
 mod tests {
     use std::process::{Child, Command, Stdio};
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
     use tokio::sync::Notify;
