@@ -61,9 +61,11 @@ public class Application {
 EOF
 
 cd "$application"
-mvn --batch-mode --quiet package
+# Short-lived JVMs start faster with these options.
+options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
+MAVEN_OPTS="${options[*]} ${MAVEN_OPTS:-}" mvn --batch-mode --quiet package
 touch said
-java -jar target/new-1.jar --spring.rabbitmq.addresses="$(uri 2)" \
+java "${options[@]}" -jar target/new-1.jar --spring.rabbitmq.addresses="$(uri 2)" \
     --spring.datasource.url="jdbc:sqlite:$data/shop.db?busy_timeout=10000" >said 2>&1 &
 process=$!
 for ((tries = 0; tries < 600; tries++)); do

@@ -35,6 +35,7 @@
     <spring-boot.major>3</spring-boot.major>
     <spring-boot.rabbitmq-starter>spring-boot-starter-amqp</spring-boot.rabbitmq-starter>
     <spring-cloud.version>2025.0.0</spring-cloud.version>
+    <mybatis-spring.version>3.0.5</mybatis-spring.version>
     <!-- What was compiled against one version is not taken for the other one. -->
     <output>boot${spring-boot.major}</output>
 
@@ -140,6 +141,7 @@
         <spring-boot.major>4</spring-boot.major>
         <spring-boot.rabbitmq-starter>spring-boot-starter-rabbitmq</spring-boot.rabbitmq-starter>
         <spring-cloud.version>2026.0.0</spring-cloud.version>
+        <mybatis-spring.version>4.0.0</mybatis-spring.version>
         <!-- The same source is checked without this profile. -->
         <spotless.check.skip>true</spotless.check.skip>
       </properties>

@@ -1,18 +1,39 @@
 #!/bin/bash
-# Builds, checks and tests everything for Spring, with Spring Boot 3 and 4. Usage:
-# test.sh WARREN SHOP, the latter being the program of client/examples/shop.rs.
+# Builds, checks and tests the Spring starter and samples, with Spring Boot 3 and 4.
+#
+# Usage: test.sh WARREN SHOP [--soak]
+#
+# SHOP is the program of client/examples/shop.rs, built with the features postgres and mysql.
+# --soak repeats the process kills, and runs every test with both versions of Spring Boot.
 set -euo pipefail
-cd "$(dirname "$0")"
+if (($# < 2 || $# > 3)) || [[ ${3:---soak} != --soak ]]; then
+    echo "usage: $0 WARREN SHOP [--soak]" >&2
+    exit 2
+fi
 WARREN=$(realpath "$1")
 WARREN_SHOP=$(realpath "$2")
 export WARREN WARREN_SHOP
+cd "$(dirname "$0")"
 repository=$(mktemp -d "${TMPDIR:-/tmp}/warren-maven.XXXXXX")
 trap 'rm -rf "$repository"' EXIT
 
-mvn --batch-mode --quiet deploy -Dmaven.install.skip \
-    -DaltDeploymentRepository="here::file://$repository"
-# The processes that are killed are the same ones: once is enough.
-mvn --batch-mode --quiet --activate-profiles boot-4 verify \
-    '-Dtest=!TogetherTest' -Dsurefire.failIfNoSpecifiedTests=false
+maven=(mvn --batch-mode --quiet -Dsurefire.failIfNoSpecifiedTests=false)
+boot4=(--activate-profiles boot-4)
+if (($# == 3)); then
+    maven+=(-Drounds=10)
+else
+    # These tests cover SQL dialects and the broker's failover, which do not depend on Spring's version.
+    boot4+=('-Dtest=*Test,!TogetherTest,!MariaDbTest,!SqliteTest,!*#aMessageWithoutConfirm*,!*#oneInstanceRelays')
+fi
+# The test of virtual threads is skipped unless Java 21 or later is installed.
+for java in /usr/lib/jvm/*-2[1-9]-*/bin/java; do
+    if [[ -x $java ]]; then
+        boot4+=("-Djvm=$java")
+        break
+    fi
+done
+
+"${maven[@]}" deploy -Dmaven.install.skip -DaltDeploymentRepository="here::file://$repository"
+"${maven[@]}" "${boot4[@]}" verify
 ./outside.sh "$WARREN" "$repository"
 echo "test result: ok. Spring AMQP, Spring Cloud Stream and the starter work with Spring Boot 3 and 4"

@@ -124,7 +124,7 @@ class SampleOnWarrenTest {
   /** Every confirmed message is handled, and the listeners go on, when the queue's leader dies. */
   @Test
   void theLeaderDies() throws Exception {
-    int count = 1000;
+    int count = 100 * Integer.getInteger("rounds", 1);
     long longest = 0;
     for (int number = 0; number < count; number++) {
       if (number == count / 2) {

@@ -2,7 +2,9 @@ package shop;
 
 import org.springframework.boot.CommandLineRunner;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.dao.DataAccessException;
 import org.springframework.stereotype.Component;
+import org.springframework.transaction.TransactionException;
 
 /** Customers who order without end. */
 @Component
@@ -26,6 +28,9 @@ class Customers implements CommandLineRunner {
         orders.place("java-" + process + "-" + number, number % 10 != 9);
       } catch (Orders.ChangedMindException e) {
         // As it should be.
+      } catch (DataAccessException | TransactionException e) {
+        // The order and its message were either both committed or both rolled back.
+        System.err.println("the outcome of an order is unknown: " + e);
       }
       Thread.sleep(PAUSE_MILLIS);
     }

@@ -21,6 +21,7 @@ import org.springframework.amqp.core.Queue;
 import org.springframework.amqp.core.QueueInformation;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
@@ -31,12 +32,12 @@ import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.TransactionTemplate;
+import servers.Servers;
 import warren.spring.MessageSender;
 import warren.spring.NotSentException;
 import warren.spring.Outbox;
 import warren.spring.OutgoingMessage;
 import warren.support.Cluster;
-import warren.support.Postgres;
 
 /** The outbox, sending and idempotent listeners. */
 @ShopTest
@@ -44,8 +45,11 @@ class ReliableMessagesTest {
 
   private static final Duration LONG = Duration.ofMinutes(1);
 
-  @Autowired private Cluster cluster;
-  @Autowired private Postgres postgres;
+  private final Cluster cluster = Servers.cluster();
+
+  @Value("${spring.datasource.url}")
+  private String url;
+
   @Autowired private RabbitTemplate template;
   @Autowired private AmqpAdmin admin;
   @Autowired private Outbox outbox;
@@ -68,8 +72,7 @@ class ReliableMessagesTest {
   @BeforeEach
   void prepare() {
     // The application's own connections do not commit by themselves.
-    database =
-        JdbcClient.create(new DriverManagerDataSource("jdbc:postgresql:" + postgres.address()));
+    database = JdbcClient.create(new DriverManagerDataSource(url));
     transactions = new TransactionTemplate(manager);
     operator = new Operator(environment);
   }
@@ -279,7 +282,7 @@ class ReliableMessagesTest {
             ShopApplication.class,
             "--server.port=0",
             "--spring.rabbitmq.addresses=" + cluster.addresses(),
-            "--spring.datasource.url=jdbc:postgresql:" + postgres.address())) {
+            "--spring.datasource.url=" + url)) {
       Operator there = new Operator(other.getEnvironment());
       assertThat(there.get("/outbox")).contains("\"relaying\":false");
       // What a process that has died has left.

@@ -11,8 +11,7 @@ import org.springframework.boot.test.context.SpringBootTest;
 import org.springframework.boot.test.context.TestConfiguration;
 import org.springframework.context.annotation.Bean;
 import org.springframework.test.context.DynamicPropertyRegistrar;
-import warren.support.Cluster;
-import warren.support.Postgres;
+import servers.Servers;
 
 /** Tests of the starter in an application, on three nodes and PostgreSQL. They share all of it. */
 @Target(ElementType.TYPE)
@@ -35,29 +34,6 @@ import warren.support.Postgres;
   @TestConfiguration(proxyBeanMethods = false)
   class Surroundings {
 
-    @Bean
-    Cluster cluster() {
-      return Cluster.start(
-          """
-          [[policy]]
-          name = "prepared parcels"
-          pattern = "^prepared\\\\.parcels$"
-          apply-to = "queues"
-          prepared = { exchange = "parcels", check-queue = "parcels.checks", interval = "1s" }
-
-          [[policy]]
-          name = "on every node"
-          pattern = "^strict$"
-          mode = "mirror"
-          mirror = { replicas = 3, min-in-sync = 3 }
-          """);
-    }
-
-    @Bean
-    Postgres postgres() {
-      return Postgres.start();
-    }
-
     /** Does to messages what a tracer does. */
     @Bean
     ObservationHandler<SenderContext<Object>> tracer() {
@@ -75,10 +51,11 @@ import warren.support.Postgres;
     }
 
     @Bean
-    DynamicPropertyRegistrar addresses(Cluster cluster, Postgres postgres) {
+    DynamicPropertyRegistrar addresses() {
+      String url = Servers.postgres().create("shop");
       return properties -> {
-        properties.add("spring.rabbitmq.addresses", cluster::addresses);
-        properties.add("spring.datasource.url", () -> "jdbc:postgresql:" + postgres.address());
+        properties.add("spring.rabbitmq.addresses", Servers.cluster()::addresses);
+        properties.add("spring.datasource.url", () -> url);
       };
     }
   }

@@ -13,27 +13,35 @@ import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.TestInstance;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.core.io.ClassPathResource;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.init.ResourceDatabasePopulator;
+import servers.Servers;
 import warren.support.Cluster;
-import warren.support.Postgres;
+import warren.support.DatabaseServer;
+import warren.support.Proxy;
+import warren.support.Proxy.Fault;
 
 /**
  * Processes in Java and Rust place orders in one outbox and pack them from one queue, and are
- * killed in random order, the leader of the queue with them. Every order whose transaction was
- * committed must be packed exactly once. The environment variable {@code WARREN_SHOP} names the
- * Rust program, {@code client/examples/shop.rs}.
+ * killed in random order, the leader of the queue with them. Some of their database connections are
+ * cut during COMMIT. Every order whose transaction was committed must be packed exactly once.
+ *
+ * <p>The environment variable {@code WARREN_SHOP} names the Rust program, {@code
+ * client/examples/shop.rs}. The system property {@code rounds} sets how often each process is
+ * killed.
  */
-@TestInstance(TestInstance.Lifecycle.PER_CLASS)
 class TogetherTest {
 
   private static final Duration LONG = Duration.ofMinutes(3);
+
+  /** Of this many commits, one is cut before it reaches the server, and one after. */
+  private static final int PERIOD = 20;
 
   /** In which a process is written that places orders and packs them. */
   private enum Language {
@@ -42,42 +50,57 @@ class TogetherTest {
   }
 
   private final Map<Language, Process> processes = new EnumMap<>(Language.class);
-  private Cluster cluster;
-  private Postgres postgres;
+  private final Cluster cluster = Servers.cluster();
+  private DatabaseServer server;
+  private Proxy proxy;
   private JdbcClient database;
+  private String vhost;
 
-  @BeforeAll
-  void start() {
-    cluster = Cluster.start();
-    postgres = Postgres.start();
-    DriverManagerDataSource source =
-        new DriverManagerDataSource("jdbc:postgresql:" + postgres.address());
+  private void prepare(String product) {
+    vhost = product;
+    cluster.createVhost(vhost);
+    server = product.equals("postgres") ? Servers.postgres() : Servers.mariaDb();
+    DriverManagerDataSource source = new DriverManagerDataSource(server.create("together"));
     new ResourceDatabasePopulator(new ClassPathResource("schema.sql")).execute(source);
     database = JdbcClient.create(source);
+    proxy = Proxy.to(server.port());
   }
 
-  @AfterAll
-  void stop() throws InterruptedException {
-    try {
-      for (Language language : List.copyOf(processes.keySet())) {
-        kill(language);
-      }
-    } finally {
-      try {
-        postgres.close();
-      } finally {
-        cluster.close();
-      }
-    }
+  @AfterEach
+  void stop() throws IOException {
+    processes.values().forEach(process -> process.destroyForcibly().onExit().join());
+    proxy.close();
+    cluster.up();
   }
 
-  @Test
-  void everyOrderIsPackedOnce() throws Exception {
+  private void cutCommits() {
+    AtomicInteger commits = new AtomicInteger();
+    proxy.inject(
+        request ->
+            switch (Proxy.COMMIT.matcher(request).find()
+                ? commits.getAndIncrement() % PERIOD
+                : -1) {
+              case 0 -> Fault.LOSE_REQUEST;
+              case PERIOD / 2 -> Fault.LOSE_RESPONSE;
+              default -> Fault.NONE;
+            });
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"postgres", "mariadb"})
+  void everyOrderIsPackedOnce(String product) throws Exception {
+    prepare(product);
     start(Language.JAVA, java());
     start(Language.RUST, rust("both"));
+    // The tables exist from here on, so no process commits during its startup.
+    awaitWorkOfAll();
+    cutCommits();
     long seed = System.nanoTime();
     Random random = new Random(seed);
-    List<Language> victims = new ArrayList<>(List.of(Language.values()));
+    List<Language> victims = new ArrayList<>();
+    for (int round = 0; round < Integer.getInteger("rounds", 1); round++) {
+      victims.addAll(List.of(Language.values()));
+    }
     Collections.shuffle(victims, random);
     for (Language language : victims) {
       awaitWorkOfAll();
@@ -87,12 +110,17 @@ class TogetherTest {
     }
     awaitWorkOfAll();
     // One lease for both languages, and one process that has it.
-    assertThat(cluster.get("/api/queues?columns=name")).containsOnlyOnce("\"lease.");
+    assertThat(cluster.get("/api/queues/" + vhost + "?columns=name")).containsOnlyOnce("\"lease.");
     await()
         .atMost(LONG)
-        .until(() -> cluster.get("/api/queues/%2F/lease.outbox.shop").contains("\"consumers\":1,"));
-    cluster.killLeader("orders");
+        .until(
+            () ->
+                cluster
+                    .get("/api/queues/" + vhost + "/lease.outbox.shop")
+                    .contains("\"consumers\":1,"));
+    cluster.killLeader(vhost, "orders");
     awaitWorkOfAll();
+    await().atMost(LONG).until(() -> proxy.cuts() >= 10);
     kill(Language.JAVA);
     kill(Language.RUST);
     // It sends and packs what they have left.
@@ -111,6 +139,9 @@ class TogetherTest {
     assertThat(count("packed where id not in (select id from placed)")).isZero();
     assertThat(count("packed where packer = 'java' and id like 'rust-%'")).isPositive();
     assertThat(count("packed where packer = 'rust' and id like 'java-%'")).isPositive();
+    System.out.printf(
+        "%s: %d orders committed and packed once, %d commits cut%n",
+        product, count("placed"), proxy.cuts());
   }
 
   /** Waits until each process has placed and packed something from now on. */
@@ -175,13 +206,14 @@ class TogetherTest {
         // Proxies that only know an interface.
         "--spring.aop.proxy-target-class=false",
         "--spring.rabbitmq.addresses=" + cluster.addresses(),
-        "--spring.datasource.url=jdbc:postgresql:" + postgres.address());
+        "--spring.rabbitmq.virtual-host=" + vhost,
+        "--spring.datasource.url=" + server.jdbcUrl(proxy.port(), "together"));
   }
 
   private List<String> rust(String task) {
     String program = System.getenv("WARREN_SHOP");
     assertThat(program).as("the environment variable WARREN_SHOP").isNotNull();
-    String uris = "amqp://guest:guest@" + cluster.addresses().replace(",", ",amqp://guest:guest@");
-    return List.of(program, uris, "postgres:" + postgres.address(), task);
+    String uris = cluster.addresses().replaceAll("[^,]+", "amqp://guest:guest@$0/" + vhost);
+    return List.of(program, uris, server.url(proxy.port(), "together"), task);
   }
 }

@@ -19,6 +19,10 @@ import java.lang.annotation.Target;
  * message is acknowledged without a call when it comes again; if the method throws, the message is
  * as new as before. A message without an id, or with the id of another one, is put aside: see the
  * properties {@code warren.parking}.
+ *
+ * <p>The transaction has the isolation level, timeout and transaction manager of the method's
+ * {@code @Transactional}. With manual acknowledgement, the method's acknowledgement is sent after
+ * the commit, and a rejection rolls the transaction back. Asynchronous methods are not supported.
  */
 @Documented
 @Target(ElementType.METHOD)

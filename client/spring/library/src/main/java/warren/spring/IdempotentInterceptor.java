@@ -3,56 +3,121 @@ package warren.spring;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.rabbit.retry.MessageRecoverer;
-import org.springframework.transaction.support.TransactionOperations;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+import org.springframework.transaction.interceptor.DefaultTransactionAttribute;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.interceptor.TransactionAttribute;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
 
-/** Has methods with {@link Idempotent} act once on a message. */
+/** Calls an {@link Idempotent} method in the transaction that records the message ID. */
 final class IdempotentInterceptor extends ListenerInterceptor<Idempotent> {
 
+  private final CurrentMessage current;
   private final Inbox inbox;
-  private final TransactionOperations transactions;
+  private final IdempotentMethods methods;
+  private final Managers managers;
   private final MessageRecoverer park;
 
   IdempotentInterceptor(
       CurrentMessage current,
       Inbox inbox,
-      TransactionOperations transactions,
+      IdempotentMethods methods,
+      BeanFactory beans,
       MessageRecoverer park) {
     super(Idempotent.class, current);
+    this.current = current;
     this.inbox = inbox;
-    this.transactions = transactions;
+    this.methods = methods;
+    this.managers = new Managers(beans);
     this.park = park;
   }
 
   @Override
   Object handle(MethodInvocation call, Idempotent idempotent, Message message) throws Throwable {
+    Settlement settlement = current.settlement().orElseThrow();
+    boolean isOutermost = settlement.defer(call.getArguments());
+    boolean hasSucceeded = false;
     try {
-      return transactions.execute(
-          transaction -> inbox.admit(idempotent.value(), message) ? proceed(call) : null);
+      Object result =
+          inTransaction(
+              call,
+              transaction -> {
+                if (!inbox.admit(idempotent.value(), message)) {
+                  if (isOutermost) {
+                    settlement.takeOver();
+                  }
+                  return null;
+                }
+                Object returned = call.proceed();
+                if (settlement.isRejected()) {
+                  // Otherwise the redelivery would be skipped as a duplicate.
+                  transaction.setRollbackOnly();
+                } else {
+                  Transactions.requireNotAborted();
+                }
+                return returned;
+              });
+      hasSucceeded = true;
+      return result;
     } catch (NotAdmittedException e) {
+      settlement.takeOver();
       park.recover(message, e);
       return null;
-    } catch (CheckedException e) {
-      throw e.getCause();
+    } finally {
+      if (isOutermost) {
+        settlement.release(hasSucceeded);
+      }
     }
   }
 
-  private static Object proceed(MethodInvocation call) {
+  private interface Work {
+    Object run(TransactionStatus transaction) throws Throwable;
+  }
+
+  /** The method's own {@code @Transactional} only joins, so its settings are applied here. */
+  private Object inTransaction(MethodInvocation call, Work work) throws Throwable {
+    Class<?> type = AopUtils.getTargetClass(call.getThis());
+    TransactionAttribute declared = methods.transaction(call.getMethod(), type);
+    TransactionAttribute settings = declared == null ? new DefaultTransactionAttribute() : declared;
+    DefaultTransactionDefinition definition = new DefaultTransactionDefinition(settings);
+    definition.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRED);
+    definition.setReadOnly(false);
+
+    PlatformTransactionManager manager = managers.find(settings, type);
+    TransactionStatus transaction = manager.getTransaction(definition);
+    Object result;
     try {
-      return call.proceed();
-    } catch (RuntimeException | Error e) {
-      throw e;
+      result = work.run(transaction);
     } catch (Throwable e) {
-      throw new CheckedException(e);
+      try {
+        manager.rollback(transaction);
+      } catch (RuntimeException rollback) {
+        // The first exception shows whether there is an outage.
+        e.addSuppressed(rollback);
+      }
+      throw e;
     }
+    manager.commit(transaction);
+    return result;
   }
 
-  /** Carries a checked exception out of the transaction, which it rolls back. */
-  private static final class CheckedException extends RuntimeException {
+  /** Chooses the transaction manager as {@code @Transactional} does. */
+  private static final class Managers extends TransactionAspectSupport {
 
-    private static final long serialVersionUID = 1L;
+    Managers(BeanFactory beans) {
+      setBeanFactory(beans);
+      beans
+          .getBeanProvider(TransactionManagementConfigurer.class)
+          .ifAvailable(it -> setTransactionManager(it.annotationDrivenTransactionManager()));
+    }
 
-    CheckedException(Throwable cause) {
-      super(cause);
+    PlatformTransactionManager find(TransactionAttribute settings, Class<?> type) {
+      return (PlatformTransactionManager) determineTransactionManager(settings, type);
     }
   }
 }

@@ -4,6 +4,7 @@ import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.List;
 import org.springframework.amqp.core.Message;
 import org.springframework.jdbc.core.simple.JdbcClient;
 
@@ -13,9 +14,9 @@ import org.springframework.jdbc.core.simple.JdbcClient;
  */
 public final class Inbox {
 
-  private final JdbcClient database;
+  private final Database database;
 
-  Inbox(JdbcClient database) {
+  Inbox(Database database) {
     this.database = database;
   }
 
@@ -24,27 +25,35 @@ public final class Inbox {
    * transaction: if that is rolled back, the message is as new as before.
    *
    * @throws NotAdmittedException if it has no id, or another body came with the same id before
+   * @throws org.springframework.transaction.IllegalTransactionStateException if there is no
+   *     transaction, or if it is read-only, has completed or does not include the inbox's database
    */
   public boolean admit(String consumer, Message message) {
+    database.requireTransaction();
     String id = message.getMessageProperties().getMessageId();
     if (id == null || id.isEmpty()) {
       throw new NotAdmittedException("the message has no id");
     }
     byte[] fingerprint = sha256(message.getBody());
+    String into =
+        " into warren_inbox (consumer, message_id, fingerprint, received) values (?, ?, ?, ?)";
+    boolean isMySql = database.isMySql();
     int noted =
         database
-            .sql(
-                "insert into warren_inbox (consumer, message_id, fingerprint, received)"
-                    + " values (?, ?, ?, ?) on conflict do nothing")
-            .params(consumer, id, fingerprint, System.currentTimeMillis())
+            .sql(isMySql ? "insert ignore" + into : "insert" + into + " on conflict do nothing")
+            .params(
+                database.key(consumer), database.key(id), fingerprint, System.currentTimeMillis())
             .update();
     if (noted == 1) {
       return true;
     }
+    // Under REPEATABLE READ, MySQL's snapshot may be older than the row. A locking read finds it.
+    String lock = isMySql ? " lock in share mode" : "";
     byte[] known =
         database
-            .sql("select fingerprint from warren_inbox where consumer = ? and message_id = ?")
-            .params(consumer, id)
+            .sql(
+                "select fingerprint from warren_inbox where consumer = ? and message_id = ?" + lock)
+            .params(database.key(consumer), database.key(id))
             .query((row, place) -> row.getBytes(1))
             .single();
     if (!Arrays.equals(known, fingerprint)) {
@@ -59,10 +68,44 @@ public final class Inbox {
    * new one.
    */
   public int forget(String consumer, Duration age) {
-    return database
-        .sql("delete from warren_inbox where consumer = ? and received < ?")
-        .params(consumer, System.currentTimeMillis() - age.toMillis())
-        .update();
+    long before = System.currentTimeMillis() - age.toMillis();
+    if (database.isMySql()) {
+      return forgetByKey(database.key(consumer), before);
+    }
+    return database.write(
+        database
+                .sql("delete from warren_inbox where consumer = ? and received < ?")
+                .params(consumer, before)
+            ::update);
+  }
+
+  /** A range delete in MySQL would lock gaps, and block the consumers until it has finished. */
+  private int forgetByKey(Object consumer, long before) {
+    int forgotten = 0;
+    while (true) {
+      List<byte[]> ids =
+          database
+              .sql(
+                  "select message_id from warren_inbox where consumer = ? and received < ? limit ?")
+              .params(consumer, before, Database.KEYS_PER_STATEMENT)
+              .query((row, place) -> row.getBytes(1))
+              .list();
+      if (ids.isEmpty()) {
+        return forgotten;
+      }
+      String byKey = Database.deleteByKey("warren_inbox", "message_id", ids.size());
+      JdbcClient.StatementSpec delete =
+          database
+              .sql(byKey + " and consumer = ? and received < ?")
+              .params(ids)
+              .params(consumer, before);
+      int deleted = database.write(delete::update);
+      if (deleted == 0) {
+        // Another process is deleting the same rows, and the caller's snapshot may never show it.
+        return forgotten;
+      }
+      forgotten += deleted;
+    }
   }
 
   private static byte[] sha256(byte[] body) {

@@ -1,5 +1,6 @@
 package warren.spring;
 
+import java.util.List;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.amqp.AmqpException;
@@ -10,7 +11,7 @@ import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageBuilder;
 import org.springframework.amqp.core.MessageDeliveryMode;
 import org.springframework.amqp.core.Queue;
-import org.springframework.amqp.rabbit.retry.MessageRecoverer;
+import org.springframework.amqp.rabbit.retry.MessageBatchRecoverer;
 import org.springframework.amqp.rabbit.support.ListenerExecutionFailedException;
 import org.springframework.core.NestedExceptionUtils;
 import warren.spring.MessageSender.Parcel;
@@ -20,7 +21,7 @@ import warren.spring.NotSentException.Reason;
  * Puts messages that cannot be handled into a queue, with the reason in a header. Spring's retries
  * use it as their recoverer, unless the application has another one.
  */
-public final class MessagePark implements MessageRecoverer {
+public final class MessagePark implements MessageBatchRecoverer {
 
   private static final String FAILURE = "x-failure";
   private static final String FROM_QUEUE = "x-failed-in";
@@ -33,8 +34,14 @@ public final class MessagePark implements MessageRecoverer {
   private final MessageSender sender;
   private final AmqpAdmin admin;
   private final WarrenProperties.Parking parking;
+  private final CurrentMessage current;
 
-  MessagePark(MessageSender sender, AmqpAdmin admin, WarrenProperties.Parking parking) {
+  MessagePark(
+      MessageSender sender,
+      AmqpAdmin admin,
+      WarrenProperties.Parking parking,
+      CurrentMessage current) {
+    this.current = current;
     this.sender = sender;
     this.admin = admin;
     this.parking = parking;
@@ -46,6 +53,7 @@ public final class MessagePark implements MessageRecoverer {
    */
   @Override
   public void recover(Message message, Throwable cause) {
+    current.settlement().ifPresent(Settlement::takeOver);
     String from = message.getMessageProperties().getConsumerQueue();
     if (Outage.is(cause)) {
       throw answer(
@@ -70,6 +78,12 @@ public final class MessagePark implements MessageRecoverer {
     } catch (NotSentException e) {
       throw answer(message, new ImmediateRequeueAmqpException("it cannot be put aside for now", e));
     }
+  }
+
+  /** Parks every message of a failed batch. Without this method, Spring would discard them. */
+  @Override
+  public void recover(List<Message> messages, Throwable cause) {
+    messages.forEach(message -> recover(message, cause));
   }
 
   /** Any other exception than this one would have the listener's container begin anew. */

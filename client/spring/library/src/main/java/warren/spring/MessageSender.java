@@ -4,8 +4,8 @@ import com.rabbitmq.client.Channel;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.List;
+import java.util.Optional;
 import java.util.Queue;
-import java.util.stream.Stream;
 import org.springframework.amqp.AmqpException;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.rabbit.connection.ChannelProxy;
@@ -15,6 +15,10 @@ import org.springframework.amqp.rabbit.core.RabbitTemplate;
 /** Sends messages and waits until the broker has confirmed that a queue has them. */
 public final class MessageSender {
 
+  /** The pause before messages are resent after a lost connection. */
+  static final Duration RESEND_DELAY = Duration.ofMillis(200);
+
+  private final PublisherSession session = new PublisherSession();
   private final RabbitTemplate template;
   private final Json json;
   private final Observations observations;
@@ -44,7 +48,8 @@ public final class MessageSender {
   record Parcel(String exchange, String routingKey, Message message) {}
 
   /**
-   * Sends a message. This ends when the broker has confirmed that a queue has it.
+   * Sends a message, and returns when the broker has confirmed that a queue has it. If the
+   * connection to Warren is lost meanwhile, the message is resent without causing a duplicate.
    *
    * @throws NotSentException if that is not so
    * @throws IllegalArgumentException if AMQP cannot carry the message
@@ -69,12 +74,21 @@ public final class MessageSender {
   }
 
   void send(Parcel parcel) {
-    begin(parcel)
-        .result()
-        .ifPresent(
-            failure -> {
-              throw failure;
-            });
+    Sending sending = begin(parcel);
+    Optional<NotSentException> failure = sending.result();
+    while (failure.isPresent() && sending.canResend()) {
+      try {
+        Thread.sleep(RESEND_DELAY.toMillis());
+      } catch (InterruptedException e) {
+        Thread.currentThread().interrupt();
+        break;
+      }
+      sending = resend(List.of(sending)).get(0);
+      failure = sending.result();
+    }
+    if (failure.isPresent()) {
+      throw failure.get();
+    }
   }
 
   /** Hands a message to the broker, and does not wait for its confirm. */
@@ -84,21 +98,32 @@ public final class MessageSender {
 
   /** The same with several, in order, whose confirms are waited for that long. */
   List<Sending> begin(List<Parcel> parcels, Duration patience) {
-    if (parcels.isEmpty()) {
-      return List.of();
+    return publish(
+        parcels.stream().map(it -> new Sending(it, session, session.open(patience))).toList());
+  }
+
+  /** Repeats failed attempts, in order and with the same sequence numbers. */
+  List<Sending> resend(List<Sending> failed) {
+    return publish(failed.stream().map(Sending::again).toList());
+  }
+
+  private List<Sending> publish(List<Sending> begun) {
+    if (begun.isEmpty()) {
+      return begun;
     }
-    List<Sending> begun =
-        Stream.generate(() -> new Sending(patience)).limit(parcels.size()).toList();
     Queue<Sending> left = new ArrayDeque<>(begun);
     try {
       // One channel for all of them, which also keeps their order.
       template.invoke(
           operations -> {
             Channel channel = operations.execute(used -> ((ChannelProxy) used).getTargetChannel());
+            if (channel == null) {
+              throw new AmqpException("the channel has just been closed");
+            }
             left.forEach(sending -> sending.by(channel));
-            for (Parcel parcel : parcels) {
-              operations.send(
-                  parcel.exchange(), parcel.routingKey(), parcel.message(), left.element());
+            for (Sending sending : begun) {
+              Parcel parcel = sending.parcel();
+              operations.send(parcel.exchange(), parcel.routingKey(), parcel.message(), sending);
               left.remove();
             }
             return null;

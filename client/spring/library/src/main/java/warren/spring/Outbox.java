@@ -65,11 +65,11 @@ public final class Outbox {
    * is rolled back.
    *
    * @throws org.springframework.transaction.IllegalTransactionStateException if there is no
-   *     transaction
+   *     transaction, or if it is read-only, has completed or does not include the outbox's database
    * @throws IllegalArgumentException if the message could never be sent
    */
   public void save(OutgoingMessage message) {
-    Transactions.require();
+    table.database().requireTransaction();
     // It may be sent twice: a queue that de-duplicates takes it once.
     observations.observe("warren.outbox.save", message.withKey(), this::insert);
   }

@@ -6,6 +6,7 @@ import java.util.Iterator;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.stream.IntStream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.dao.DataAccessException;
@@ -43,7 +44,7 @@ final class OutboxDelivery {
   }
 
   /** A row whose message was handed to the broker. */
-  record UnderWay(OutboxRow row, Parcel parcel, Sending sending, boolean isAlone) {}
+  record UnderWay(OutboxRow row, Sending sending, boolean isAlone) {}
 
   /** Messages that the broker has confirmed. */
   long confirmed() {
@@ -78,9 +79,7 @@ final class OutboxDelivery {
     List<Sending> begun = sender.begin(parcels, patience);
     List<UnderWay> underWay = new ArrayList<>(begun.size());
     for (int place = 0; place < begun.size(); place++) {
-      underWay.add(
-          new UnderWay(
-              readable.get(place), parcels.get(place), begun.get(place), begun.size() == 1));
+      underWay.add(new UnderWay(readable.get(place), begun.get(place), begun.size() == 1));
     }
     return underWay;
   }
@@ -90,7 +89,7 @@ final class OutboxDelivery {
    * Returns false if no node could be reached or the table not be written: then it is no use to
    * send more at once.
    */
-  boolean settle(List<UnderWay> underWay, Duration patience) throws InterruptedException {
+  boolean settle(List<UnderWay> underWay) throws InterruptedException {
     long moment = System.nanoTime() + GLANCE.toNanos();
     for (UnderWay one : underWay) {
       one.sending().await(moment);
@@ -98,6 +97,7 @@ final class OutboxDelivery {
     List<Long> arrived = new ArrayList<>(underWay.size());
     List<OutboxTable.Failed> failures = new ArrayList<>();
     List<UnderWay> suspects = new ArrayList<>();
+    List<UnderWay> interrupted = new ArrayList<>();
     boolean isConnected = true;
     for (Iterator<UnderWay> all = underWay.iterator(); all.hasNext(); ) {
       UnderWay one = all.next();
@@ -108,6 +108,8 @@ final class OutboxDelivery {
       Optional<NotSentException> failure = one.sending().result();
       if (failure.isEmpty()) {
         arrived.add(one.row().number());
+      } else if (one.sending().canResend()) {
+        interrupted.add(one);
       } else if (failure.get().reason() == Reason.NO_CONNECTION) {
         // Nothing was tried: the row is as it was.
         isConnected = false;
@@ -120,11 +122,24 @@ final class OutboxDelivery {
     boolean isNoted = note(arrived, failures);
     // The broker has closed the channel because of one of them: alone, each gets its own answer.
     for (UnderWay one : suspects) {
-      Sending again = sender.begin(List.of(one.parcel()), patience).get(0);
+      Sending again = sender.resend(List.of(one.sending())).get(0);
       again.await(System.nanoTime() + GLANCE.toNanos());
-      underWay.add(new UnderWay(one.row(), one.parcel(), again, true));
+      underWay.add(new UnderWay(one.row(), again, true));
     }
+    underWay.addAll(resend(interrupted));
     return isNoted && isConnected;
+  }
+
+  /** Resends messages whose connection was lost. A retry by the relay would count as new. */
+  private List<UnderWay> resend(List<UnderWay> interrupted) throws InterruptedException {
+    if (interrupted.isEmpty()) {
+      return List.of();
+    }
+    Thread.sleep(MessageSender.RESEND_DELAY.toMillis());
+    List<Sending> again = sender.resend(interrupted.stream().map(UnderWay::sending).toList());
+    return IntStream.range(0, again.size())
+        .mapToObj(at -> new UnderWay(interrupted.get(at).row(), again.get(at), again.size() == 1))
+        .toList();
   }
 
   private OutboxTable.Failed failure(OutboxRow row, NotSentException why) {

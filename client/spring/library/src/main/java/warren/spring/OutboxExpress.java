@@ -49,7 +49,7 @@ final class OutboxExpress extends Worker {
           underWay.addAll(delivery.begin(table.committed(numbers), OutboxTable.GRACE));
         }
       }
-      if (!underWay.isEmpty() && !delivery.settle(underWay, OutboxTable.GRACE)) {
+      if (!underWay.isEmpty() && !delivery.settle(underWay)) {
         // The relay sends all of it when that is possible again.
         committed.clear();
       }

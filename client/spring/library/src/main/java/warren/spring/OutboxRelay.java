@@ -70,7 +70,7 @@ final class OutboxRelay extends Worker {
     List<UnderWay> underWay = delivery.begin(due, patience);
     boolean isWell = true;
     while (!underWay.isEmpty()) {
-      isWell &= delivery.settle(underWay, patience);
+      isWell &= delivery.settle(underWay);
       if (isStopped()) {
         // Whoever relays next sends the others again.
         break;

@@ -9,6 +9,7 @@ import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageProperties;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import warren.spring.TrackedTransaction.Phase;
 
 /**
  * Sends messages that the broker keeps back until the application has decided, for data that is in
@@ -44,18 +45,25 @@ public final class PreparedSender {
   /**
    * Has a message published if the caller's transaction is committed, whatever manages it, and
    * dropped if not. The message is prepared right before the commit, which fails with a {@link
-   * NotSentException} if that does.
+   * NotSentException} if that does. It is prepared during this call if the commit has already
+   * begun, or if the transaction manager is not a bean.
    *
    * @param queue a queue for prepared messages; its policy names the exchange that they are
    *     published to, and the message only the routing key
    * @throws org.springframework.transaction.IllegalTransactionStateException if there is no
-   *     transaction
+   *     transaction, or if it is read-only or has completed
    * @throws IllegalArgumentException if the message could never be sent
    */
   public void sendOnCommit(String queue, OutgoingMessage message) {
     Transactions.require();
-    TransactionSynchronizationManager.registerSynchronization(
-        new OnCommit(handle(queue, message), sender.encode(inside(queue, message))));
+    TrackedTransaction transaction = TrackedTransaction.current().orElse(null);
+    OnCommit onCommit =
+        new OnCommit(handle(queue, message), sender.encode(inside(queue, message)), transaction);
+    TransactionSynchronizationManager.registerSynchronization(onCommit);
+    // Spring does not call beforeCommit on a synchronization that is registered during the commit.
+    if (transaction == null || transaction.phase() != Phase.OPEN) {
+      onCommit.prepare();
+    }
   }
 
   /**
@@ -101,7 +109,11 @@ public final class PreparedSender {
     private boolean isWanted = true;
     private boolean isPrepared;
 
-    OnCommit(PreparedMessage prepared, OutgoingMessage message) {
+    /** Null if the transaction manager is not a bean. */
+    private final TrackedTransaction transaction;
+
+    OnCommit(PreparedMessage prepared, OutgoingMessage message, TrackedTransaction transaction) {
+      this.transaction = transaction;
       this.prepared = prepared;
       this.message = message;
     }
@@ -119,23 +131,48 @@ public final class PreparedSender {
 
     @Override
     public void beforeCommit(boolean isReadOnly) {
-      if (isWanted) {
-        // Also if there is no confirm: it may have arrived.
-        isPrepared = true;
-        sender.send(message);
-        count.increment();
+      if (isWanted && !isPrepared) {
+        prepare();
+      } else if (isWanted) {
+        Transactions.requireNotAborted();
       }
+    }
+
+    void prepare() {
+      // If this throws, the message is rolled back even if the caller goes on to commit.
+      isWanted = false;
+      Transactions.requireNotAborted();
+      // Also if there is no confirm: it may have arrived.
+      isPrepared = true;
+      sender.send(message);
+      count.increment();
+      isWanted = true;
     }
 
     @Override
     public void afterCompletion(int status) {
-      // If the database has not said what became of the transaction, the broker asks.
-      if (isPrepared && status != STATUS_UNKNOWN) {
-        // The transaction's connection to the database is not free before this method ends, so it
-        // does not wait. The broker asks about a decision that is lost, too.
-        Decision decision = status == STATUS_COMMITTED ? Decision.COMMIT : Decision.ROLLBACK;
-        sender.begin(sender.parcel(prepared.decision(decision)));
+      if (!isPrepared) {
+        return;
       }
+      if (isWanted && status == STATUS_COMMITTED) {
+        decide(Decision.COMMIT);
+      } else if (!isWanted || (status == STATUS_ROLLED_BACK && isCommitUntried())) {
+        decide(Decision.ROLLBACK);
+      }
+      // Otherwise the outcome is unknown, and the check-back decides.
+    }
+
+    /** Spring also reports a rollback after a failed COMMIT, which may have taken effect. */
+    private boolean isCommitUntried() {
+      return transaction != null && transaction.phase() != Phase.COMMITTING;
+    }
+
+    /**
+     * Does not wait for the confirm, because the transaction still holds its database connection.
+     * If the decision is lost, the broker sends a check-back.
+     */
+    private void decide(Decision decision) {
+      sender.begin(sender.parcel(prepared.decision(decision)));
     }
   }
 }

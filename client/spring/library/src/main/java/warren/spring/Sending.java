@@ -3,55 +3,102 @@ package warren.spring;
 import com.rabbitmq.client.AMQP;
 import com.rabbitmq.client.Channel;
 import com.rabbitmq.client.ShutdownSignalException;
-import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import org.springframework.amqp.AmqpConnectException;
 import org.springframework.amqp.AmqpException;
+import org.springframework.amqp.AmqpIOException;
+import org.springframework.amqp.core.MessageProperties;
 import org.springframework.amqp.rabbit.connection.CorrelationData;
+import warren.spring.MessageSender.Parcel;
 import warren.spring.NotSentException.Reason;
+import warren.spring.PublisherSession.Ticket;
 
-/** A message that is handed to the broker, and what becomes of it. */
+/** One attempt to publish a message, and its result. */
 final class Sending extends CorrelationData {
 
-  /** Whether the broker took it; an exception if there is no answer. */
+  /** Whether the broker accepted the message; an exception if there is no answer. */
   private final CompletableFuture<Boolean> isTaken = new CompletableFuture<>();
 
-  private final long until;
+  private final Parcel parcel;
+  private final PublisherSession session;
+  private final Ticket ticket;
+  private final boolean isResend;
   private volatile Channel channel;
+  private volatile boolean isNumbered;
+  private volatile AmqpException failure;
 
-  /** One whose confirm is waited for that long. */
-  Sending(Duration patience) {
-    until = System.nanoTime() + patience.toNanos();
+  Sending(Parcel parcel, PublisherSession session, Ticket ticket) {
+    this(parcel, session, ticket, false);
+  }
+
+  private Sending(Parcel parcel, PublisherSession session, Ticket ticket, boolean isResend) {
+    this.parcel = parcel;
+    this.session = session;
+    this.ticket = ticket;
+    this.isResend = isResend;
+  }
+
+  /** The next attempt, with the same sequence number and deadline. */
+  Sending again() {
+    return new Sending(parcel, session, ticket, true);
+  }
+
+  Parcel parcel() {
+    return parcel;
   }
 
   /** A template's callback for confirms: unlike Spring's own future, every version has it. */
   static void confirmed(CorrelationData correlation, boolean isAck, String cause) {
     if (correlation instanceof Sending sending) {
-      if (cause == null) {
-        sending.isTaken.complete(isAck);
-      } else {
-        // It is not the broker that says so, but Spring, of a channel that was closed.
+      if (cause != null) {
+        // Spring generates this nack when the channel closes.
         sending.failed(new AmqpException(cause));
+      } else if (sending.session.close(sending.ticket)) {
+        sending.isTaken.complete(isAck);
       }
     }
   }
 
-  /** It goes by that channel. */
+  /** Assigns the channel, and numbers the message if the broker supports that. */
   void by(Channel channel) {
     this.channel = channel;
+    isNumbered = PublisherSession.isSupported(channel);
+    MessageProperties properties = parcel.message().getMessageProperties();
+    if (isNumbered) {
+      properties.setHeader(PublisherSession.HEADER, session.header(ticket));
+    } else {
+      properties.getHeaders().remove(PublisherSession.HEADER);
+    }
   }
 
-  /** It could not be handed over, or its channel was closed before the answer. */
+  /** The message could not be written, or its channel was closed before the answer. */
   void failed(AmqpException why) {
+    failure = why;
     isTaken.completeExceptionally(why);
   }
 
   /** Whether {@link #result} has no need to wait. */
   boolean isOver() {
-    return isTaken.isDone() || System.nanoTime() - until >= 0;
+    return isTaken.isDone() || ticket.nanosLeft() == 0;
+  }
+
+  /** Whether the connection was lost, and there is time to resend without causing a duplicate. */
+  boolean canResend() {
+    if (!isTaken.isCompletedExceptionally() || ticket.nanosLeft() == 0) {
+      return false;
+    }
+    if (channel == null) {
+      return isResend;
+    }
+    ShutdownSignalException closed = channel.getCloseReason();
+    return isNumbered
+        && (closed == null
+            ? failure instanceof AmqpIOException || failure instanceof AmqpConnectException
+            : closed.isHardError() && !closed.isInitiatedByApplication());
   }
 
   /** Waits until it is over, but not longer than until that {@link System#nanoTime}. */
@@ -59,17 +106,17 @@ final class Sending extends CorrelationData {
     try {
       isTaken.get(Math.max(0, moment - System.nanoTime()), TimeUnit.NANOSECONDS);
     } catch (TimeoutException | ExecutionException e) {
-      // It goes on.
+      // The caller reads the result later.
     }
   }
 
-  /** Waits until it is over, and says what went wrong. */
+  /** Waits until it is over, and returns the failure. */
   Optional<NotSentException> result() {
     try {
-      if (!isTaken.get(Math.max(0, until - System.nanoTime()), TimeUnit.NANOSECONDS)) {
+      if (!isTaken.get(ticket.nanosLeft(), TimeUnit.NANOSECONDS)) {
         return failure(Reason.REFUSED, "a queue refused the message: it is full, or was deleted");
       }
-      // What is returned is confirmed after that.
+      // A returned message is confirmed afterwards.
       return getReturned() == null
           ? Optional.empty()
           : failure(Reason.UNROUTABLE, "no queue is bound for the message");
@@ -84,10 +131,10 @@ final class Sending extends CorrelationData {
   }
 
   private Optional<NotSentException> closed(Throwable why) {
-    if (channel == null) {
+    if (channel == null && !isResend) {
       return failure(Reason.NO_CONNECTION, "no connection: " + why.getMessage(), why);
     }
-    ShutdownSignalException closed = channel.getCloseReason();
+    ShutdownSignalException closed = channel == null ? null : channel.getCloseReason();
     return closed != null && closed.getReason() instanceof AMQP.Channel.Close said
         ? failure(
             Reason.NOT_ALLOWED, "the broker does not take the message: " + said.getReplyText(), why)

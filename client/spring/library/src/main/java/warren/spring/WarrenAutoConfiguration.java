@@ -8,6 +8,7 @@ import org.springframework.amqp.rabbit.core.RabbitAdmin;
 import org.springframework.amqp.rabbit.retry.MessageRecoverer;
 import org.springframework.aop.support.DefaultBeanFactoryPointcutAdvisor;
 import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -22,9 +23,7 @@ import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.PropertySource;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
-import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.support.TransactionTemplate;
 
 /** Reliable messages for an application with RabbitMQ and a database. */
 @AutoConfiguration(
@@ -46,6 +45,8 @@ import org.springframework.transaction.support.TransactionTemplate;
 @PropertySource("classpath:warren/spring/defaults.properties")
 public class WarrenAutoConfiguration {
 
+  static final String IDEMPOTENT_INTERCEPTOR = "idempotentInterceptor";
+
   @Bean
   Observations warrenObservations(ObjectProvider<ObservationRegistry> registry) {
     return new Observations(registry.getIfUnique(() -> ObservationRegistry.NOOP));
@@ -63,8 +64,11 @@ public class WarrenAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean(MessageRecoverer.class)
   MessagePark messagePark(
-      MessageSender sender, ConnectionFactory connections, WarrenProperties properties) {
-    return new MessagePark(sender, new RabbitAdmin(connections), properties.parking());
+      MessageSender sender,
+      ConnectionFactory connections,
+      WarrenProperties properties,
+      CurrentMessage current) {
+    return new MessagePark(sender, new RabbitAdmin(connections), properties.parking(), current);
   }
 
   @Bean
@@ -73,8 +77,18 @@ public class WarrenAutoConfiguration {
   }
 
   @Bean
-  static CurrentMessage currentMessage() {
-    return new CurrentMessage();
+  static CurrentMessage currentMessage(BeanFactory beans) {
+    return new CurrentMessage(new ListenerContainers(beans));
+  }
+
+  @Bean
+  static TransactionTracker warrenTransactionTracker() {
+    return new TransactionTracker();
+  }
+
+  @Bean
+  static IdempotentMethods warrenIdempotentMethods(BeanFactory beans) {
+    return new IdempotentMethods(beans);
   }
 
   @Bean
@@ -110,19 +124,19 @@ public class WarrenAutoConfiguration {
     @Bean
     @DependsOnDatabaseInitialization
     OutboxTable outboxTable(
-        DataSource database,
-        PlatformTransactionManager manager,
+        DataSource source,
+        ObjectProvider<PlatformTransactionManager> manager,
         WarrenProperties properties,
         Environment environment) {
-      TransactionTemplate transactions = new TransactionTemplate(manager);
+      Database database = new Database(source, manager.getIfUnique());
       if (properties.initializeSchema()) {
-        new Tables(database, transactions).create();
+        Tables.create(database);
       }
       String name = properties.outbox().name();
       if (name == null) {
         name = environment.getProperty("spring.application.name", "application");
       }
-      return new OutboxTable(JdbcClient.create(database), transactions, name);
+      return new OutboxTable(database, name);
     }
 
     @Bean
@@ -155,23 +169,24 @@ public class WarrenAutoConfiguration {
 
     /** The table's bean has made the tables. */
     @Bean
-    Inbox inbox(DataSource database, OutboxTable table) {
-      return new Inbox(JdbcClient.create(database));
+    Inbox inbox(OutboxTable table) {
+      return new Inbox(table.database());
     }
 
-    @Bean
+    @Bean(IDEMPOTENT_INTERCEPTOR)
     IdempotentInterceptor idempotentInterceptor(
         CurrentMessage current,
         Inbox inbox,
-        PlatformTransactionManager transactions,
+        IdempotentMethods methods,
+        BeanFactory beans,
         MessageRecoverer park) {
-      return new IdempotentInterceptor(current, inbox, new TransactionTemplate(transactions), park);
+      return new IdempotentInterceptor(current, inbox, methods, beans, park);
     }
 
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
     static DefaultBeanFactoryPointcutAdvisor idempotentAdvisor() {
-      return advisor(Idempotent.class, "idempotentInterceptor");
+      return advisor(Idempotent.class, IDEMPOTENT_INTERCEPTOR);
     }
   }
 

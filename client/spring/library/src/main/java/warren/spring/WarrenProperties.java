@@ -45,7 +45,7 @@ public record WarrenProperties(
    * The outbox.
    *
    * @param enabled Whether there are an outbox and idempotent listeners. They need a database with
-   *     PostgreSQL or SQLite.
+   *     PostgreSQL, MySQL, MariaDB or SQLite.
    * @param name Its name: applications with the same one share the work. By default the
    *     application's.
    * @param attempts How often to send a message before an operator has to see to it.

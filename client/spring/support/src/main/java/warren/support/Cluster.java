@@ -26,6 +26,7 @@ public final class Cluster implements AutoCloseable {
 
   private static final int NODES = 3;
 
+  private final HttpClient http = HttpClient.newHttpClient();
   private final String program;
   private final Path data;
 
@@ -69,9 +70,35 @@ public final class Cluster implements AutoCloseable {
     return nodes().map(node -> listen(node, "amqp")).collect(Collectors.joining(","));
   }
 
-  /** Which node leads a queue. */
-  public Path leader(String queue) {
-    String answer = get("/api/queues/%2F/" + queue);
+  /** The AMQP port of the first node. */
+  public int port() {
+    return URI.create("amqp://" + listen(data.resolve("node-1"), "amqp")).getPort();
+  }
+
+  /** Creates a virtual host that the user {@code guest} may use. */
+  public void createVhost(String name) {
+    request("PUT", "/api/vhosts/" + name, "{}");
+    request(
+        "PUT",
+        "/api/permissions/" + name + "/guest",
+        "{\"configure\":\".*\",\"write\":\".*\",\"read\":\".*\"}");
+  }
+
+  /** The logs of all nodes. */
+  public String logs() {
+    StringBuilder logs = new StringBuilder();
+    try {
+      for (Path node : nodes().toList()) {
+        logs.append(Files.readString(node.resolve("log")));
+      }
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
+    }
+    return logs.toString();
+  }
+
+  private Path leader(String vhost, String queue) {
+    String answer = get("/api/queues/" + vhost + "/" + queue);
     Matcher leader = Pattern.compile("\"leader\":\"([^\"]+)\"").matcher(answer);
     if (!leader.find()) {
       throw new IllegalStateException("no leader of " + queue + ": " + answer);
@@ -81,7 +108,12 @@ public final class Cluster implements AutoCloseable {
 
   /** Kills the node that leads a queue. */
   public void killLeader(String queue) {
-    kill(leader(queue));
+    killLeader("%2F", queue);
+  }
+
+  /** The same in another virtual host. */
+  public void killLeader(String vhost, String queue) {
+    kill(leader(vhost, queue));
   }
 
   private static void kill(Path node) {
@@ -102,18 +134,22 @@ public final class Cluster implements AutoCloseable {
 
   /** What the first node that answers says to a request of its management API. */
   public String get(String path) {
+    return request("GET", path, "");
+  }
+
+  private String request(String method, String path, String body) {
     List<String> errors = new ArrayList<>();
     for (Path node : nodes().toList()) {
       String guest =
           Base64.getEncoder().encodeToString("guest:guest".getBytes(StandardCharsets.UTF_8));
       HttpRequest request =
           HttpRequest.newBuilder(URI.create("http://" + listen(node, "http") + path))
+              .method(method, HttpRequest.BodyPublishers.ofString(body))
+              .header("Content-Type", "application/json")
               .header("Authorization", "Basic " + guest)
               .build();
       try {
-        return HttpClient.newHttpClient()
-            .send(request, HttpResponse.BodyHandlers.ofString())
-            .body();
+        return http.send(request, HttpResponse.BodyHandlers.ofString()).body();
       } catch (IOException e) {
         errors.add(node + ": " + e);
       } catch (InterruptedException e) {

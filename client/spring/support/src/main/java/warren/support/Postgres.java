@@ -2,7 +2,6 @@ package warren.support;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -10,8 +9,8 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.stream.Stream;
 
-/** A PostgreSQL server on a free port of this machine, with an empty database. */
-public final class Postgres implements AutoCloseable {
+/** A PostgreSQL server on a free port. */
+public final class Postgres implements DatabaseServer {
 
   private static final Path DEBIAN = Path.of("/usr/lib/postgresql");
 
@@ -26,10 +25,7 @@ public final class Postgres implements AutoCloseable {
   /** Makes a database and waits until it serves. */
   public static Postgres start() {
     try {
-      int port;
-      try (ServerSocket free = new ServerSocket(0)) {
-        port = free.getLocalPort();
-      }
+      int port = Programs.freePort();
       Path data = Path.of(run("mktemp", "-d", "/tmp/postgres.XXXXXX").trim());
       run(program("initdb"), "-D", data.toString(), "-U", "shop", "-A", "trust", "--no-sync");
       // It dies with the test: nothing has to survive a crash of this machine.
@@ -43,12 +39,23 @@ public final class Postgres implements AutoCloseable {
     }
   }
 
-  /** Where it is: {@code //shop@host:port/database}, to be put behind a protocol. */
-  public String address() {
-    return "//127.0.0.1:" + port + "/postgres?user=shop";
+  @Override
+  public int port() {
+    return port;
   }
 
-  /** Ends the server and deletes its data. */
+  /** Without server-side prepared statements, a proxy can recognize every COMMIT. */
+  @Override
+  public String jdbcUrl(int port, String database) {
+    return "jdbc:postgresql://127.0.0.1:%d/%s?user=shop&prepareThreshold=0"
+        .formatted(port, database.isEmpty() ? "postgres" : database);
+  }
+
+  @Override
+  public String url(int port, String database) {
+    return "postgres://shop@127.0.0.1:%d/%s".formatted(port, database);
+  }
+
   @Override
   public void close() {
     run(program("pg_ctl"), "-D", data.toString(), "-m", "immediate", "-w", "stop");

@@ -2,6 +2,8 @@ package warren.support;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -10,6 +12,13 @@ import java.util.List;
 final class Programs {
 
   private Programs() {}
+
+  /** A free loopback port for a server. */
+  static int freePort() throws IOException {
+    try (ServerSocket free = new ServerSocket(0, 0, InetAddress.getLoopbackAddress())) {
+      return free.getLocalPort();
+    }
+  }
 
   /** Runs one to its end, which must be a good one, and returns what it said. */
   static String run(List<String> command) {

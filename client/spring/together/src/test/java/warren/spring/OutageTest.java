@@ -19,6 +19,12 @@ class OutageTest {
     "a server that only reads,   25006, 0,  true",
     "a statement that was ended, 57014, 0,  false",
     "a key that is there,        23505, 0,  false",
+    "a value that is too large,  54000, 0,  false",
+    "an I/O error,               58030, 0,  true",
+    "a MySQL lock wait timeout,  HY000, 1205, true",
+    "a MySQL replica,            HY000, 1290, true",
+    "a missing MySQL default,    HY000, 1364, false",
+    "an oversized MySQL packet,  08S01, 1153, false",
     "SQLite that is busy,        ,      5,  true",
     "SQLite with such a key,     ,      19, false",
   })
