@@ -1,7 +1,7 @@
 #!/bin/bash
-# Runs the conformance cases against three nodes of Warren and compares with what
-# RabbitMQ does: with the recording of it, or --live with one that runs now, which
-# renews the recording. Usage: run.sh WARREN [--live] [THEME/CASE...]
+# Runs the conformance cases against three Warren nodes and compares the results with the recordings of RabbitMQ 3.10 and 4.2.
+# Usage: run.sh WARREN [--live] [THEME/CASE...]
+# --live first renews both recordings. It installs 3.10 from Debian, and 4.2 from conda-forge into $RABBITMQ_4_PREFIX.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -15,7 +15,7 @@ fi
 source ../on_a_cluster.sh
 source ../versus/rabbitmq.sh
 
-# RabbitMQ's tool for scripts is a file in its package, which need not be installed for it.
+# rabbitmqadmin is a single file, so extracting it from the package is enough.
 if ! command -v rabbitmqadmin >/dev/null; then
     tool=${XDG_CACHE_HOME:-$HOME/.cache}/warren/rabbitmqadmin
     if [[ ! -s $tool ]]; then
@@ -35,26 +35,34 @@ if ! command -v rabbitmqadmin >/dev/null; then
     export RABBITMQADMIN=$tool
 fi
 
-if [[ $live ]]; then
-    rabbitmq_install
+# record VERSION [THEME/CASE...]: runs in a subshell, because selecting a version changes PATH.
+record() (
+    version=$1
+    shift
+    if [[ $version == 4.2 ]]; then rabbitmq_use_4; else rabbitmq_install; fi
     dir=$(mktemp -d "${TMPDIR:-/tmp}/warren-conformance.XXXXXX")
     trap 'status=$?; rabbitmq_stop; rm -rf "$dir"; exit $status' EXIT
     trap 'exit 130' INT TERM
-    echo "starting RabbitMQ"
+    echo "starting RabbitMQ $version"
     api=$(free_port)
-    rabbitmq_plugins='rabbitmq_management,rabbitmq_shovel_management,rabbitmq_federation_management,rabbitmq_consistent_hash_exchange,rabbitmq_event_exchange' \
-        rabbitmq_config="load_definitions = $PWD/definitions.json
+    rabbitmq_plugins=rabbitmq_management,rabbitmq_shovel_management,rabbitmq_federation_management,rabbitmq_event_exchange
+    rabbitmq_plugins+=,rabbitmq_consistent_hash_exchange,rabbitmq_recent_history_exchange,rabbitmq_sharding
+    # By default, consumer timeouts are checked once a minute, and dead letters are retried after three minutes.
+    rabbitmq_erlang_flags+=' -rabbit channel_tick_interval 500 dead_letter_worker_publisher_confirm_timeout 3000'
+    rabbitmq_config="load_definitions = $PWD/definitions.json
 management.tcp.ip = 127.0.0.1
 management.tcp.port = $api
 log.exchange = true
-log.exchange.level = info" \
-        rabbitmq_start "$dir/rabbitmq" 1
+log.exchange.level = info"
+    rabbitmq_start "$dir/rabbitmq" 1
     rabbitmq_command "$dir/rabbitmqctl"
-    python3 run.py --broker rabbitmq --address "127.0.0.1:${rabbitmq_ports[1]}" \
-        --api "127.0.0.1:$api" --command "$dir/rabbitmqctl" \
-        --record recorded.json "$@"
-    rabbitmq_stop
-    rm -rf "$dir"
+    python3 -u run.py --broker rabbitmq --address "127.0.0.1:${rabbitmq_ports[1]}" --api "127.0.0.1:$api" \
+        --command "$dir/rabbitmqctl" --record "$version" "$@"
+)
+
+if [[ $live ]]; then
+    record 3.10 "$@"
+    record 4.2 "$@"
 fi
 
 start "$warren"
@@ -67,5 +75,4 @@ for n in 1 2 3; do
     api=$(http_uri $n)
     addresses+=(--address "${address##*@}" --api "${api#http://}")
 done
-python3 run.py --broker warren "${addresses[@]}" --command "$warren" --data "$data" \
-    --compare recorded.json "$@"
+python3 -u run.py --broker warren "${addresses[@]}" --command "$warren" --data "$data" --compare "$@"

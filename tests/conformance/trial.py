@@ -15,6 +15,7 @@ import time
 import traceback
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
+from urllib.parse import quote
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "pika"))
 
@@ -30,17 +31,23 @@ class Case(NamedTuple):
     run: Callable
     alone: bool
     expected: dict | None
+    recent: bool
 
 
 CASES: dict[str, Case] = {}
 
 
-def case(function=None, *, alone=False, expected=None):
-    """Makes a function a case. `alone`: it changes something for all. `expected`: what must be seen, where RabbitMQ can't say."""
+def case(function=None, *, alone=False, expected=None, recent=False):
+    """Registers a function as a case.
+
+    `alone`: the case affects the whole broker, so no other case runs at the same time.
+    `expected`: the required observations, for a feature that neither RabbitMQ has.
+    `recent`: the feature is newer than RabbitMQ 3.10, so only RabbitMQ 4.2 is recorded.
+    """
 
     def register(function):
         name = f"{pathlib.Path(function.__code__.co_filename).stem}/{function.__name__}"
-        CASES[name] = Case(name, function, alone, expected)
+        CASES[name] = Case(name, function, alone, expected, recent)
         return function
 
     return register(function) if function else register
@@ -204,6 +211,18 @@ class Trial:
         except ValueError:
             value = text
         return Answer(answer.status, {name.lower(): value for name, value in answer.getheaders()}, value)
+
+    def policy(self, name: str, definition: dict, kind="policies", apply_to="queues") -> Answer:
+        """Sets a policy for one queue or exchange of the default vhost, until the case ends."""
+        path = f"/api/{kind}/%2F/{quote(name, safe='')}"
+        self.later.append(lambda: self.ask("DELETE", path))
+        return self.ask("PUT", path, {"pattern": f"^{name}$", "definition": definition, "apply-to": apply_to})
+
+    def queue_row(self, name: str, ready: Callable[[dict], object]) -> dict:
+        """The management API's row of a queue, as soon as it satisfies `ready`, or the last one seen."""
+        path = f"/api/queues/%2F/{quote(name, safe='')}"
+        self.eventually(lambda: ready(self.ask("GET", path).value))
+        return self.ask("GET", path).value
 
     def ended(self) -> None:
         for connection in self.connections:

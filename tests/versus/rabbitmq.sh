@@ -1,13 +1,13 @@
-# RabbitMQ nodes in a folder of their own, with an epmd of their own: nothing
-# of the system's service is used or touched. To be sourced.
-#   rabbitmq_install            installs it where it is missing
+# Runs RabbitMQ nodes in a private directory with a private epmd, independent of the system's service. Source this file.
+#   rabbitmq_install            installs Debian's package if it is missing
+#   rabbitmq_use_4 [PREFIX]     selects RabbitMQ 4.2 instead, from a conda environment that micromamba creates if needed
 #   rabbitmq_start DIR [NODES]  starts three nodes, with a policy that mirrors classic queues
-#   rabbitmq_uri N              where node N is
-#   rabbitmq_command FILE       makes FILE a rabbitmqctl for node 1
-#   rabbitmq_signal NAME        sends all nodes a signal: STOP, and CONT within half a minute, leaves others the machine
-#   rabbitmq_stop               stops what was started
-# rabbitmq_plugins (names with commas) and rabbitmq_config (lines) are taken if they are set.
-# rabbitmq_unmirrored=1 omits the policy, which RabbitMQ 4 rejects.
+#   rabbitmq_uri N              prints the URI of node N
+#   rabbitmq_command FILE       writes FILE, a rabbitmqctl for node 1
+#   rabbitmq_signal NAME        signals all nodes. STOP frees the CPUs; send CONT within 30 seconds
+#   rabbitmq_stop               stops the nodes and epmd
+# Optional variables: rabbitmq_plugins (comma-separated), rabbitmq_config (lines of rabbitmq.conf), rabbitmq_erlang_flags,
+# and rabbitmq_unmirrored=1, which omits the mirroring policy that RabbitMQ 4 rejects.
 
 rabbitmq_bin=/usr/lib/rabbitmq/bin
 rabbitmq_dir=
@@ -25,7 +25,22 @@ rabbitmq_install() {
     fi
 }
 
-# A port of 127.0.0.1 that nobody listens on, below the range of outgoing ones.
+rabbitmq_use_4() {
+    local prefix
+    prefix=$(realpath -m "${1:-${RABBITMQ_4_PREFIX:-${XDG_CACHE_HOME:-$HOME/.cache}/warren/rabbitmq-4.2}}")
+    if [[ ! -x $prefix/bin/rabbitmq-server ]]; then
+        if ! command -v micromamba >/dev/null; then
+            echo "RabbitMQ 4.2 is installed with micromamba, which is not on the PATH" >&2
+            return 1
+        fi
+        micromamba create --yes --prefix "$prefix" --channel conda-forge rabbitmq-server=4.2
+    fi
+    PATH=$prefix/bin:$PATH
+    rabbitmq_bin=$prefix/lib/rabbitmq/sbin
+    rabbitmq_unmirrored=1
+}
+
+# An unused port of 127.0.0.1, below the ephemeral range.
 free_port() {
     local port
     while port=$((20000 + RANDOM % 12000)) && (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do :; done
@@ -41,7 +56,7 @@ rabbitmq_node() {
         RABBITMQ_NODENAME="versus$n@localhost" \
         RABBITMQ_NODE_IP_ADDRESS=127.0.0.1 RABBITMQ_NODE_PORT="${rabbitmq_ports[n]}" \
         RABBITMQ_DIST_PORT="${rabbitmq_dist[n]}" \
-        RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1}" \
+        RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1} ${rabbitmq_erlang_flags:-}" \
         RABBITMQ_BASE="$rabbitmq_dir" RABBITMQ_MNESIA_BASE="$rabbitmq_dir/data" RABBITMQ_LOG_BASE="$rabbitmq_dir/log" \
         RABBITMQ_PID_FILE="$rabbitmq_dir/pid$n" RABBITMQ_CONFIG_FILE="$rabbitmq_dir/rabbitmq.conf" \
         RABBITMQ_ENABLED_PLUGINS_FILE="$rabbitmq_dir/plugins" RABBITMQ_CONF_ENV_FILE=/dev/null \
@@ -94,7 +109,7 @@ rabbitmq_uri() {
 rabbitmq_command() {
     {
         echo '#!/bin/bash'
-        declare -p rabbitmq_bin rabbitmq_dir rabbitmq_epmd rabbitmq_ports rabbitmq_dist
+        declare -p PATH rabbitmq_bin rabbitmq_dir rabbitmq_epmd rabbitmq_ports rabbitmq_dist
         declare -f rabbitmq_node
         echo 'rabbitmq_node 1 "$rabbitmq_bin/rabbitmqctl" --quiet "$@"'
     } >"$1"
@@ -123,7 +138,7 @@ rabbitmq_stop() {
     fi
 }
 
-# Asks a process to end, waits for 30 s, insists.
+# Terminates a process, and kills it after 30 seconds.
 end_process() {
     local pid=$1
     kill -TERM "$pid" 2>/dev/null || return 0

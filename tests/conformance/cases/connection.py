@@ -34,7 +34,11 @@ def wrong_protocol_header(t: Trial):
         peer.write(header)
         event = peer.next()
         yield label, [event.name, event.arguments.get("header"), event.arguments.get("version_major")]
-        yield f"{label}: then", peer.next(timeout=2) if event.name == "protocol-header" else None
+        if label.startswith("of 1.0"):
+            # RabbitMQ 4 continues with AMQP 1.0 frames, which this client cannot parse.
+            peer.drop()
+        else:
+            yield f"{label}: then", peer.next(timeout=2) if event.name == "protocol-header" else None
 
 
 @case
@@ -102,6 +106,8 @@ def tune_frame_max_too_large(t: Trial):
 def tune_frame_max_smallest(t: Trial):
     peer, event = shake(t, tune={"frame_max": 4096})
     yield "open", event
+    if event.name != "connection.open-ok":
+        return
     channel = peer.channel()
     queue = t.queue(channel, exclusive=True, durable=False)
     channel.publish("", queue, b"x" * 10000)
@@ -353,4 +359,4 @@ def channel_before_open(t: Trial):
     peer.write(wire.PROTOCOL)
     peer.next()
     peer.send("channel.open", 1)
-    yield "answer", peer.next(1, timeout=3)
+    yield "answer", peer.next(1)

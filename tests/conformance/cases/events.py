@@ -9,7 +9,10 @@ PASSING = {"timestamp_in_ms", "pid", "channel", "connection", "connected_at", "m
 
 
 def listener(t: Trial, exchange: str, **where):
-    """A channel, and a queue that hears everything of the exchange."""
+    """A channel, and a queue that receives everything from the exchange.
+
+    Cases that listen to all events run alone, because other cases produce events faster than the queue is drained.
+    """
     channel = t.channel(confirm=True, **where)
     queue = t.queue(channel, "heard")
     t.later.append(lambda: t.channel(**where).call("queue.delete", queue=queue))
@@ -39,7 +42,7 @@ def happened(t: Trial, heard, about: str, count: int) -> list:
     return seen
 
 
-@case
+@case(alone=True)
 def topology(t: Trial):
     heard = listener(t, "amq.rabbitmq.event")
     channel, name = t.channel(), t.name("thing")
@@ -61,7 +64,7 @@ def topology(t: Trial):
     yield "the exchange is deleted", happened(t, heard, name, 1)
 
 
-@case
+@case(alone=True)
 def people_and_rules(t: Trial):
     heard = listener(t, "amq.rabbitmq.event")
     name = t.name("one")
@@ -86,7 +89,7 @@ def people_and_rules(t: Trial):
     t.ask("DELETE", f"/api/vhosts/{name}")
 
 
-@case
+@case(alone=True)
 def logins(t: Trial):
     heard, name = listener(t, "amq.rabbitmq.event"), user(t, "app", "").split(":")[0]
     t.raw().open(user=name, password="wrong")

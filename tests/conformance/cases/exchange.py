@@ -59,7 +59,8 @@ def reserved_and_long_names(t: Trial):
 def unknown_type(t: Trial):
     yield "unknown", t.channel().call("exchange.declare", exchange=t.name("x"), type="x-unknown")
     yield "empty", t.channel().call("exchange.declare", exchange=t.name("x"), type="")
-    yield "upper case", t.channel().call("exchange.declare", exchange=t.name("x"), type="Direct")
+    # RabbitMQ's text depends on whether an Erlang atom of this name exists, which "Direct" sometimes does.
+    yield "upper case", t.channel().call("exchange.declare", exchange=t.name("x"), type="diRECT")
 
 
 @case

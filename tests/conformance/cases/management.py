@@ -330,8 +330,9 @@ def definitions(t: Trial):
     yield "as another type", t.ask("POST", "/api/definitions", {}, content_type="text/plain").status
     yield "into the vhost", t.ask("POST", path, {"queues": [{key: queue[key] for key in queue if key != "vhost"} | {"name": "r"}]})
     exported = t.ask("GET", path).value
-    # In any order, and later versions say more of each.
-    yield "exported", sorted([row[key] for key in ("name", "durable", "auto_delete", "arguments")] for row in exported["queues"])
+    # Only some versions import the incomplete queue "x" above.
+    rows = [row for row in exported["queues"] if row["name"] != "x"]
+    yield "exported", sorted([row[key] for key in ("name", "durable", "auto_delete", "arguments")] for row in rows)
     yield "and", {key: exported[key] for key in ("exchanges", "bindings", "policies", "parameters")}
     exported = t.ask("GET", "/api/definitions").value
     yield "everything", kinds(exported, "rabbit_version rabbitmq_version users vhosts permissions topic_permissions parameters "
@@ -374,7 +375,13 @@ def rows(t: Trial):
     t.put(channel, queue, b"one", b"two")
     channel.call("basic.consume", queue=queue, consumer_tag=t.name("tag"), arguments={"x-priority": 5})
     path = f"/api/queues/{ROOT}/{queue}"
-    counted = lambda row: row.get("message_stats", {}).get("deliver_get") and row.get("consumer_details")
+
+    def counted(row: dict) -> bool:
+        # RabbitMQ reports the statistics of the queue, the channel and the consumer separately.
+        details = [consumer["channel_details"] for consumer in row.get("consumer_details", [])]
+        delivered = row.get("message_stats", {}).get("deliver_get") and row.get("messages_unacknowledged") == 2
+        return delivered and row.get("consumers") and any(details)
+
     row = t.eventually(lambda: counted(row := t.ask("GET", path).value) and row)
     yield "queue", kinds(row, QUEUE)
     yield "messages", [row["messages"], row["messages_unacknowledged"], row["consumers"], row["message_stats"]["publish"]]
@@ -405,7 +412,11 @@ def sole_consumers(t: Trial):
     second.call("basic.consume", queue=own, consumer_tag="alone", exclusive=True)
 
     def shown(queue: str, field: str, tag: str, consumers: int) -> list:
-        is_there = lambda row: row.get(field) == tag and len(row.get("consumer_details", [])) == consumers
+
+        def is_there(row: dict) -> bool:
+            details = row.get("consumer_details", [])
+            return row.get(field) == tag and len(details) == consumers and any(one["active"] for one in details)
+
         row = t.eventually(lambda: is_there(row := t.ask("GET", f"/api/queues/{ROOT}/{queue}").value) and row)
         details = sorted([it["consumer_tag"], it["active"], it["activity_status"]] for it in row["consumer_details"])
         return [row["single_active_consumer_tag"], row["exclusive_consumer_tag"], details]
@@ -426,10 +437,96 @@ def head_and_traffic(t: Trial):
     t.put(channel, queue, b"one", timestamp=1000)
     t.put(channel, queue, b"two", timestamp=2000)
     channel.call("basic.get", queue=queue, no_ack=True)
-    counted = lambda row: row.get("message_stats", {}).get("deliver_get") and row.get("messages") == 1
+    counted = lambda row: row.get("message_stats", {}).get("deliver_get") and row.get("messages") == 1 and row.get("head_message_timestamp")
     row = t.eventually(lambda: counted(row := t.ask("GET", f"/api/queues/{ROOT}/{queue}").value) and row)
     yield "timestamp", row["head_message_timestamp"]
     exchange = t.ask("GET", f"/api/exchanges/{ROOT}/amq.default").value
     yield "mode", t.ask("GET", "/api/overview").value["rates_mode"]
     yield "traffic", [row["incoming"], row["deliveries"], exchange["incoming"], exchange["outgoing"]]
     t.ask("DELETE", f"/api/queues/{ROOT}/{queue}")
+
+
+@case(recent=True)
+def protected_users(t: Trial):
+    path = f"/api/users/{t.name('u')}"
+    yield "created", t.ask("PUT", path, {"password": "p", "tags": "protected"})
+    yield "changed", t.ask("PUT", path, {"password": "q", "tags": "protected"})
+    yield "deleted", t.ask("DELETE", path)
+
+
+@case(recent=True)
+def vhost_deletion_protection(t: Trial):
+    path = f"/api/vhosts/{vhost(t)}"
+    yield "protected", t.ask("POST", path + "/deletion/protection", {})
+    yield "shown", t.ask("GET", path).value["protected_from_deletion"]
+    yield "delete", t.ask("DELETE", path).status
+    yield "lifted", t.ask("DELETE", path + "/deletion/protection")
+    yield "deleted", t.ask("DELETE", path)
+
+
+@case(recent=True)
+def default_queue_type(t: Trial):
+    at = vhost(t)
+    yield "set", t.ask("PUT", f"/api/vhosts/{at}", {"default_queue_type": "quorum"})
+    yield "shown", t.ask("GET", f"/api/vhosts/{at}").value["default_queue_type"]
+    connection = t.connect(vhost=at)
+    for name, how in (("durable", {"durable": True}), ("transient", {}), ("auto-delete", {"durable": True, "auto_delete": True}),
+                      ("exclusive", {"durable": True, "exclusive": True}),
+                      ("explicit", {"durable": True, "arguments": {"x-queue-type": "classic"}})):
+        for label in (name, f"{name}, again"):
+            yield label, connection.channel().call("queue.declare", queue=name, **how)
+        yield f"{name}: type", t.ask("GET", f"/api/queues/{at}/{name}").value["type"]
+    yield "server-named", connection.channel().call("queue.declare", durable=True)
+
+
+@case(alone=True, recent=True)
+def recent_checks(t: Trial):
+    leaderless = "quorum-queues-without-elected-leaders"
+    for path in ("is-in-service", "ready-to-serve-clients", "below-node-connection-limit", "metadata-store/initialized",
+                 "metadata-store/initialized/with-data", "protocol-listener/amqp,http", "reached-target-cluster-size",
+                 f"{leaderless}/all-vhosts", f"{leaderless}/all-vhosts/pattern/%5Eq", f"{leaderless}/vhost/{ROOT}",
+                 f"{leaderless}/vhost/{ROOT}/pattern/%5Eq"):
+        answer = t.ask("GET", f"/api/health/checks/{path}")
+        yield path, [answer.status, answer.value.get("status")]
+
+
+@case(recent=True)
+def recent_routes(t: Trial):
+    at = vhost(t)
+    t.ask("PUT", f"/api/queues/{at}/q", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+    for path in ("version", "deprecated-features", "deprecated-features/used", "queues/detailed?page=1&page_size=1",
+                 "auth/hash_password/secret", "connections/username/nobody", "config/effective", f"queues/quorum/{at}/q/status"):
+        answer = t.ask("GET", f"/api/{path}")
+        yield path, [answer.status, kind(answer.value)]
+
+
+@case(recent=True)
+def quorum_queue_row(t: Trial):
+    queue = t.queue(t.channel(), arguments={"x-queue-type": "quorum", "x-delivery-limit": 5})
+    row = t.queue_row(queue, lambda row: row.get("delivery_limit") == 5)
+    yield "fields", kinds(row, "type leader members online messages_dlx message_bytes_dlx messages_ready_high messages_ready_normal "
+                               "messages_ready_returned")
+    yield "delivery limit", row.get("delivery_limit")
+
+
+@case(recent=True)
+def shovel_protocols(t: Trial):
+    at = vhost(t)
+    for protocol in ("amqp091", "local"):
+        ends = {"src-protocol": protocol, "src-uri": f"amqp:///{at}", "src-queue": f"{protocol} source",
+                "dest-protocol": protocol, "dest-uri": f"amqp:///{at}", "dest-queue": f"{protocol} target"}
+        channel = t.channel(confirm=True, vhost=at)
+        for end in ("src-queue", "dest-queue"):
+            channel.call("queue.declare", queue=ends[end], durable=True)
+        t.put(channel, ends["src-queue"], "moved")
+        answer = t.ask("PUT", f"/api/parameters/shovel/{at}/{protocol}", {"value": ends})
+        yield protocol, [answer.status, t.bodies(channel, ends["dest-queue"], 20 if answer.status == 201 else 0)]
+
+
+@case(recent=True)
+def federation_upstream_keys(t: Trial):
+    at = vhost(t)
+    for key, value in (("queue-type", "quorum"), ("resource-cleanup-mode", "never"), ("bind-nowait", True),
+                       ("channel-use-mode", "single"), ("consumer-tag", "mine")):
+        upstream = {"uri": "amqp://127.0.0.1:1", key: value}
+        yield key, t.ask("PUT", f"/api/parameters/federation-upstream/{at}/{key}", {"value": upstream})

@@ -24,7 +24,9 @@ def apply(t: Trial, policies: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         file = pathlib.Path(folder, "policy.toml")
         file.write_text(policies)
-        subprocess.run([t.broker.command, "policy", "apply", file], check=True, capture_output=True, timeout=60, env=os.environ)
+        host, port = t.broker.apis[0]
+        subprocess.run([t.broker.command, "policy", "apply", file], check=True, capture_output=True, timeout=60,
+                       env=os.environ | {"WARREN_NODE": f"http://{host}:{port}"})
 
 
 @case(alone=True, expected={

@@ -85,7 +85,9 @@ def sized(t: Trial, size: int):
     queue = t.queue(channel, str(size))
     body = (b"0123456789abcdef" * (size // 16 + 1))[:size]
     channel.publish("", queue, body, delivery_mode=2)
-    yield "confirmed", channel.next(timeout=60)
+    yield "confirmed", (answer := channel.next(timeout=60))
+    if answer.name != "basic.ack":
+        return
     consumer.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     event = consumer.next(timeout=60)
     yield "whole", [event.name, len(event.body), hashlib.sha256(event.body).hexdigest() == hashlib.sha256(body).hexdigest()]
@@ -296,8 +298,8 @@ def long_headers(t: Trial):
 
 @case
 def message_in_many_frames_is_one(t: Trial):
-    channel = t.channel(tune={"frame_max": 4096}, confirm=True)
-    reader = t.channel(tune={"frame_max": 8192})
+    channel = t.channel(tune={"frame_max": 8192}, confirm=True)
+    reader = t.channel(tune={"frame_max": 16384})
     queue = t.queue(channel)
     t.put(channel, queue, "0123456789" * 5000)
     yield "message", t.drain(reader, queue)

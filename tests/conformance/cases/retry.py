@@ -113,6 +113,6 @@ def back_from_a_parking_queue(t: Trial):
     channel.send("basic.reject", delivery_tag=event.delivery_tag, requeue=False)
     t.until_count(channel, parked, 2)
     yield "what stays", redrive()
-    yield "is still there", t.bodies(channel, parked)
+    yield "is still there", t.bodies(channel, parked, patience=5)
     missing = t.ask("POST", "/api/queues/%2F/missing/redrive", {})
     yield "refused", [missing, redrive(to="missing"), redrive(to=parked)]

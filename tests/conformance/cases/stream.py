@@ -95,13 +95,14 @@ def what_is_not_possible(t: Trial):
 
 
 @case
-def rejecting_is_not_possible(t: Trial):
+def rejecting(t: Trial):
     for label, method, how in [("nack", "basic.nack", {"requeue": False}), ("reject", "basic.reject", {"requeue": True})]:
-        _, queue = streamed(t, 1)
-        channel, _ = reader(t, queue, "first")
+        publisher, queue = streamed(t, 1)
+        channel, _ = reader(t, queue, "first", prefetch=1)
         yield f"{label}: message", offsets(channel.take(1))
         channel.send(method, delivery_tag=1, **how)
-        yield label, channel.next()
+        t.put(publisher, queue, "next")
+        yield label, offsets(channel.take(1))
 
 
 @case
@@ -119,3 +120,47 @@ def deleted(t: Trial):
     channel.take(2)
     yield "delete", t.channel().call("queue.delete", queue=queue).name
     yield "consumer is told", channel.next()
+
+
+@case(recent=True)
+def filters(t: Trial):
+    """RabbitMQ filters whole chunks. Each message is confirmed before the next is sent, so each has its own chunk."""
+    channel = t.channel(confirm=True)
+    queue = t.queue(channel, arguments=STREAM)
+    for value in ("red", "green", None, "blue", "red"):
+        t.put(channel, queue, str(value), headers={"x-stream-filter-value": value} if value else None)
+    for label, count, arguments in (
+            ("one value", 2, {"x-stream-filter": "red"}),
+            ("several values", 2, {"x-stream-filter": ["green", "blue"]}),
+            ("with unfiltered messages", 2, {"x-stream-filter": "blue", "x-stream-match-unfiltered": True}),
+            ("no match", 0, {"x-stream-filter": "black"}),
+            ("match-unfiltered without a filter", 5, {"x-stream-match-unfiltered": True})):
+        consumer = t.channel()
+        consumer.call("basic.qos", prefetch_count=10)
+        consumer.call("basic.consume", queue=queue, consumer_tag="c", arguments={"x-stream-offset": "first"} | arguments)
+        yield label, offsets(consumer.take(count) + consumer.quiet())
+
+
+@case(recent=True)
+def filter_size(t: Trial):
+    for size in (15, 16, 255, 256):
+        arguments = STREAM | {"x-stream-filter-size-bytes": size}
+        yield str(size), t.channel().call("queue.declare", queue=t.name(str(size)), durable=True, arguments=arguments)
+
+
+@case(recent=True)
+def consumer_arguments_on_other_queue_types(t: Trial):
+    for kind in ("classic", "quorum"):
+        queue = t.queue(t.channel(), kind, {"x-queue-type": kind})
+        for argument, value in (("x-stream-offset", "first"), ("x-stream-filter", "red"), ("x-stream-match-unfiltered", True)):
+            yield f"{kind}: {argument}", t.channel().call("basic.consume", queue=queue, consumer_tag="c", arguments={argument: value})
+
+
+@case
+def exchange_and_routing_key(t: Trial):
+    channel = t.channel(confirm=True)
+    queue, exchange = t.queue(channel, arguments=STREAM), t.exchange(channel, kind="fanout")
+    channel.call("queue.bind", queue=queue, exchange=exchange)
+    t.put(channel, "key", "body", exchange=exchange)
+    event = reader(t, queue, "first")[0].next()
+    yield "delivered with", [event.exchange, event.routing_key]
