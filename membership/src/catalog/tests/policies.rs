@@ -259,3 +259,27 @@ fn policies_are_written_as_the_first_version_did() {
         assert_eq!(postcard::from_bytes::<Policy>(&bytes).unwrap(), policy);
     }
 }
+
+#[test]
+fn version_eight_activates_a_written_dead_letter_strategy_but_shrinks_no_queue() {
+    let mut world = World::of(3);
+    world.ok(Command::RaiseVersion { to: 7 });
+    let arguments = Arguments::from([
+        ("x-queue-type".to_owned(), Value::text("quorum")),
+        ("x-quorum-initial-group-size".to_owned(), Value::I32(1)),
+    ]);
+    let old = world.declare(DeclareQueue { arguments: arguments.clone(), ..durable("old") });
+    let key = ParameterKey { component: "policy".into(), vhost: "/".into(), name: "p".into() };
+    let value = r#"{"definition": {"dead-letter-strategy": "at-least-once"}}"#.to_owned();
+    world.ok(Command::SetParameter { key, value });
+    let policies = vec![Policy { mode: None, ..policy("p", "", 0, Replicas::All, MinInSync::Majority) }];
+    world.ok(Command::ApplyPolicies { revision: 1, policies });
+    assert!(!world.state.policies().keeps_dead_letters(world.queue(old)));
+
+    world.ok(Command::RaiseVersion { to: 8 });
+    assert!(world.state.policies().keeps_dead_letters(world.queue(old)));
+    assert!(world.changes.contains(&Change::Queue(old)));
+    let new = world.declare(DeclareQueue { arguments, ..durable("new") });
+    world.ok(Command::ApplyPolicies { revision: 3, policies: Vec::new() });
+    assert_eq!([old, new].map(|id| world.queue(id).target.len()), [3, 1]);
+}

@@ -54,9 +54,7 @@ async fn a_reply_goes_to_the_channel_that_asked_for_as_long_as_it_is_there() {
     replier.select_confirms().await;
     let mandatory = basic::Publish { mandatory: true, ..to_queue(&address) };
     replier.publish(1, mandatory, &NO_PROPERTIES, b"answer").await;
-    // No `basic.return` comes before the answer to this.
-    replier.declare(1, "next").await;
-    replier.content().await;
+    // No `basic.return` precedes the confirm.
     replier.ok(|method| matches!(method, Method::BasicAck(_)).then_some(())).await;
     let (_, Method::BasicDeliver(deliver)) = requester.method().await else { panic!("no reply") };
     assert_eq!((deliver.consumer_tag.as_str(), deliver.delivery_tag, deliver.redelivered), ("r", 1, false));
