@@ -11,8 +11,7 @@ const NOT_CONSUMED: &str = "insert into journal (what, way, id) values ('not con
 /// Waits for a transaction that is about to take the order. If there is none, there never will be.
 const NEVER: &str = "insert into orders (way, id, is_taken) values ($1, $2, false) on conflict do nothing";
 
-/// The broker repeats every open check-back each second. A single consumer can fall behind that on a
-/// slow machine, and then never catches up.
+/// The broker repeats every open check-back each second, so they accumulate while the database is down.
 const ANSWERERS: usize = 4;
 
 /// Answers and listens until it is dropped.

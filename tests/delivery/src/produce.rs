@@ -105,9 +105,10 @@ impl<S: Shop> Till<S> {
     /// anywhere leaves it to the broker to ask: after a failed commit nobody knows what holds.
     async fn prepare(&self, id: i64) -> Result<(), Error> {
         let message = Message::to(EXCHANGE, Way::Prepared.queue()).id(id.to_string()).json(&id)?;
+        // Begun first, so that undecided messages do not pile up while the database is down.
+        let mut transaction = self.shop.begin().await?;
         let prepared = self.broker.prepare(PREPARED, message).await?;
         think().await;
-        let mut transaction = self.shop.begin().await?;
         S::write(&mut transaction, TAKE, Way::Prepared, id).await?;
         think().await;
         let is_rolled_back = one_of(ROLLED_BACK);
