@@ -99,7 +99,7 @@ def logins(t: Trial):
         for key, fields in failed if key == "user.authentication.failure"]
 
 
-@case
+@case(alone=True)
 def the_log(t: Trial):
     channel, queue = listener(t, "amq.rabbitmq.log")
 
