@@ -1,26 +1,19 @@
 //! The folder of a cluster on this machine. It has `node-i/` with `config.toml`, `pid`, `log` and
 //! `data/` for each node, the cluster's `secret`, and `policy.toml` if there is a policy file.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Table, value};
 use warren_config::{Config, ConfigError, load};
 use warren_management::client::Target;
 
+use super::ports::Ports;
 use super::{CliError, ClusterError};
 use crate::cli::secret;
 
 /// All nodes of clusters on this machine listen on the loopback address.
-const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-
-/// Where to look for free ports. This is below the range that the system uses for outgoing
-/// connections, so that a stopped node's ports are still free when it returns.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// Ports are given out in blocks. A block with a used port is skipped: it may belong to another
-/// cluster with a stopped node, which will need its ports again.
-const BLOCK: u16 = 16;
+pub(super) const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The nodes of a cluster's folder.
 #[derive(Debug)]
@@ -162,7 +155,7 @@ impl Layout {
         if first == 0 {
             secret::ensure(&self.folder.join(SECRET), &self.folder)?;
         }
-        let mut ports = Ports::new(&self.nodes);
+        let mut ports = Ports::new(&self.nodes)?;
         let mut listens = Vec::new();
         for index in first..count {
             let amqp = self.port(index, wanted.amqp_port, AMQP_PORT, &mut ports, |config| config.amqp.listen)?;
@@ -259,45 +252,6 @@ pub(crate) fn set(file: &mut DocumentMut, key: &str, item: Item) {
     }
 }
 
-/// Finds ports that are free for both TCP and UDP.
-struct Ports {
-    next: u16,
-    given: BTreeSet<u16>,
-}
-
-impl Ports {
-    /// Starts at a block that depends on the process, so that clusters that are made at the same
-    /// time do not choose the same ports.
-    fn new(nodes: &[Node]) -> Self {
-        let blocks = u32::from((PORTS.end - PORTS.start) / BLOCK);
-        let block = std::process::id().wrapping_mul(0x9E37_79B1) % blocks;
-        let given = nodes
-            .iter()
-            .flat_map(|node| {
-                let config = &node.config;
-                [config.amqp.listen, config.http.listen, config.peer.listen, config.membership.listen]
-            })
-            .map(|listen| listen.port())
-            .collect();
-        Self { next: PORTS.start + u16::try_from(block).unwrap_or(0) * BLOCK, given }
-    }
-
-    fn free(&mut self) -> Result<SocketAddr, ClusterError> {
-        let address = |port| SocketAddr::new(HOST, port);
-        let is_unused = |port| TcpListener::bind(address(port)).is_ok() && UdpSocket::bind(address(port)).is_ok();
-        for _ in PORTS {
-            let port = self.next;
-            let skips = port.is_multiple_of(BLOCK) && !(port..port + BLOCK).all(is_unused);
-            let next = port + if skips { BLOCK } else { 1 };
-            self.next = if next == PORTS.end { PORTS.start } else { next };
-            if !skips && is_unused(port) && self.given.insert(port) {
-                return Ok(address(port));
-            }
-        }
-        Err(ClusterError::NoPorts(HOST))
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -319,7 +273,7 @@ mod tests {
             assert_eq!(node.config.cluster.size(), 3);
             assert_eq!(node.config.node.data, layout.folder.join(format!("node-{}/data", index + 1)));
         }
-        let all: BTreeSet<_> = layout
+        let all: std::collections::BTreeSet<_> = layout
             .nodes
             .iter()
             .flat_map(|n| [n.config.http.listen, n.config.peer.listen, n.config.membership.listen])
@@ -366,17 +320,6 @@ mod tests {
             assert_eq!(node.config.node.shards, 2);
             assert_eq!(node.config.cluster.lease.to_string(), "1s");
             assert!(node.config.policy.file.as_ref().unwrap().exists());
-        }
-    }
-
-    #[test]
-    fn ports_beside_used_ones_are_left_to_the_cluster_that_uses_those() {
-        let mut ports = Ports::new(&[]);
-        let first = ports.free().unwrap();
-        let _running = TcpListener::bind(first).unwrap();
-        let mut others = Ports::new(&[]);
-        for _ in 0..BLOCK {
-            assert_ne!(others.free().unwrap().port() / BLOCK, first.port() / BLOCK);
         }
     }
 }

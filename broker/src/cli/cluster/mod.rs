@@ -3,6 +3,7 @@
 //! `warren server` can run it alone.
 
 pub(super) mod layout;
+mod ports;
 pub(super) mod process;
 mod status;
 mod up;
@@ -87,6 +88,9 @@ pub enum ClusterError {
     /// No free port was found.
     #[error("found no free ports on {0}")]
     NoPorts(std::net::IpAddr),
+    /// `WARREN_PORT_RANGE` has this invalid value.
+    #[error("invalid WARREN_PORT_RANGE `{0}`: expected FIRST-LAST with at least 32 ports, such as 20000-20999")]
+    InvalidPortRange(String),
     /// The nodes' ports would go beyond 65535.
     #[error("cannot assign {} starting at {first}: the highest port is 65535", plural(nodes, "port"))]
     PortRange {
