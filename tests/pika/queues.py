@@ -1,6 +1,7 @@
 """Queues that must not lose, block or hoard messages, on one shared cluster."""
 
 import contextlib
+import time
 import unittest
 
 import pika
@@ -127,6 +128,45 @@ class Queues(unittest.TestCase):
             self.until("two held", lambda acked=acked: (len(got), sum(map(self.ready, queues))) == (acked + 2, 10 - acked))
             worker.basic_ack(got[acked].delivery_tag)
         self.assertFalse(any(method.redelivered for method in got))
+
+    def test_a_single_active_consumer_gets_its_predecessors_messages_first(self):
+        self.declare("succession", {"x-single-active-consumer": True})
+        first, held, got = self.open(1), [], []
+        first.basic_qos(prefetch_count=1)
+        first.basic_consume("succession", lambda *it: held.append(it[3]))
+        self.open(2).basic_consume("succession", lambda *it: got.append(it[3]), auto_ack=True)
+        self.publish("succession", "1", "2", "3")
+        self.until("held", lambda: held)
+        self.connections.pop(1).close()
+        self.until("delivered", lambda: len(got) == 3)
+        self.assertEqual(got, [b"1", b"2", b"3"])
+
+    def test_a_new_leader_keeps_retry_delays_sizes_and_auto_delete(self):
+        leader, declarer, survivor = self.cluster.nodes[2], self.open(2), self.cluster.nodes[0]
+        local = {"x-queue-leader-locator": "client-local"}
+        declarer.queue_declare("delayed", durable=True, arguments=local | {"x-delayed-retry-min": 5_000})
+        declarer.queue_declare("mixed", durable=True, arguments=local)
+        declarer.queue_declare("abandoned", durable=True, auto_delete=True, arguments=local)
+        for queue in ("delayed", "mixed", "abandoned"):
+            self.assertEqual(eventually("in sync", in_sync(leader, queue, 3))["leader"], leader.name)
+        declarer.basic_consume("abandoned", lambda *_: None)
+        self.ready("abandoned")
+        self.publish("mixed", "x" * 50_000, *["small"] * 100)
+        size = eventually("counted", lambda: self.field("mixed", "messages") == 101 and self.field("mixed", "message_bytes"))
+        self.publish("delayed", "job")
+        tag, returned = self.take("delayed")[0].delivery_tag, time.monotonic()
+        self.channel.basic_nack(tag)
+        self.ready("delayed")
+        leader.kill()
+        self.take("delayed")
+        waited = time.monotonic() - returned
+        try:
+            self.assertGreaterEqual(waited, 4.99)
+            eventually("deleted with its consumer's node", lambda: survivor.queue("abandoned") is None)
+            eventually("the same size", lambda: self.field("mixed", "message_bytes") == size)
+        finally:
+            self.cluster.run(leader)
+            eventually("in sync again", in_sync(leader, "mixed", 3))
 
     def test_an_idle_single_active_consumer_survives_a_failover(self):
         leader, declarer, workers = self.cluster.nodes[2], self.open(2), [self.open(0), self.open(1)]

@@ -16,7 +16,7 @@ use warren_policy::{
 };
 use warren_queue::{Kind, Rules};
 use warren_replication::types::{Assignment, Damage, Durability, Lag, NodeId, Process, QueueId};
-use warren_shard::step::{Input, QueueInfo};
+use warren_shard::step::{CatalogRequest, Input, QueueInfo};
 
 use crate::rng::Rng;
 
@@ -30,6 +30,8 @@ pub(crate) struct Catalog {
     pub(crate) queues: BTreeMap<QueueId, Arc<Assignment>>,
     pub(crate) deleted: BTreeSet<QueueId>,
     pub(crate) rules: BTreeMap<QueueId, Arc<Rules>>,
+    /// Whether its queues are deleted with their last consumer.
+    pub(crate) auto_delete: bool,
     /// Whether its policies may lose messages (§6.3).
     pub(crate) lossy: bool,
     /// Whether that is because confirms only mean that all in-sync replicas have received a
@@ -75,6 +77,28 @@ fn any_lag(rng: &mut Rng) -> Lag {
     }
 }
 
+/// The command for a request of this process, which considers `live` alive.
+pub(crate) fn command(queue: QueueId, request: CatalogRequest, process: Process, live: Vec<Process>) -> Command {
+    match request {
+        CatalogRequest::Isr { from, isr, trailing } => {
+            Command::ChangeIsr { queue, epoch: from.epoch, version: from.version, isr, trailing }
+        }
+        CatalogRequest::Resign(from) => {
+            Command::Resign { queue, epoch: from.epoch, version: from.version, live, released: false }
+        }
+        CatalogRequest::Offer { to, end } => Command::Offer { queue, epoch: to.epoch, process, end },
+        CatalogRequest::Witness { epoch, next } => Command::Witness { queue, process, epoch, next },
+        CatalogRequest::Damaged(damage) => Command::Damaged { queue, process, damage },
+        CatalogRequest::HandOver { from, to } => {
+            Command::Handover { queue, epoch: from.epoch, version: from.version, to: Some(to), live, released: true }
+        }
+        CatalogRequest::KeepLeading(from) => Command::KeepLeading { queue, epoch: from.epoch, version: from.version },
+        CatalogRequest::DeleteUnused(from) => {
+            Command::DeleteQueue { queue, compared: Some((from.epoch, from.version)) }
+        }
+    }
+}
+
 /// A node's configured name.
 fn name(node: NodeId) -> String {
     format!("node-{node}")
@@ -88,6 +112,7 @@ impl Catalog {
             queues: BTreeMap::new(),
             deleted: BTreeSet::new(),
             rules: BTreeMap::new(),
+            auto_delete: false,
             lossy,
             memory,
             lost: Vec::new(),
@@ -127,7 +152,13 @@ impl Catalog {
         let Queue { assignment, handover, witnesses, .. } = self.state.queue(queue)?;
         let (assignment, handover, witnesses) = (Arc::clone(assignment), *handover, witnesses.clone());
         let rules = self.rules.get(&queue).cloned().unwrap_or_default();
-        Some(QueueInfo { queue, assignment, handover, witnesses, auto_delete: false, rules })
+        Some(QueueInfo { queue, assignment, handover, witnesses, auto_delete: self.auto_delete, rules })
+    }
+
+    /// Changes a queue's rules, as a policy does.
+    pub(crate) fn change_rules(&mut self, queue: QueueId, change: impl FnOnce(&mut Rules)) {
+        change(Arc::make_mut(self.rules.entry(queue).or_default()));
+        self.log.extend(self.info(queue).map(Input::Queue));
     }
 
     pub(crate) fn is_stream(&self, queue: QueueId) -> bool {

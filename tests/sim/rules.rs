@@ -18,7 +18,7 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
     if rng.percent(15) {
         return Arc::new(Rules { kind: Kind::Delayed, ..Rules::default() });
     }
-    let mut rules = Rules::default();
+    let mut rules = Rules { keeps_notes: true, ..Rules::default() };
     if rng.percent(40) {
         rules.max_priority = rng.between(1, 4) as u8;
     }

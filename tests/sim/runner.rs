@@ -1,7 +1,9 @@
-//! Runs many seeds, two at a time, for a given number or time, and finds the shortest failing
+//! Runs many seeds in parallel, for a given number or time, and finds the shortest failing
 //! history of one that fails.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// The most histories that are tried to find a short one.
 const TRIES: usize = 400;
 
-/// In this many seeds everything that is counted must occur.
+/// The default number of seeds. In that many, everything that is counted must occur.
 const ENOUGH: u64 = 500;
 
 /// A count with its name.
@@ -131,51 +133,73 @@ impl Case {
     }
 }
 
-/// Runs the seeds that the environment asks for, and returns the failures.
-pub(crate) fn run() -> Vec<String> {
-    let deadline = number("WARREN_MINUTES").map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    let from = number("WARREN_FROM").unwrap_or(0);
-    let seeds = match (number("WARREN_SEED"), deadline) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, Some(_)) => from..u64::MAX,
-        (None, None) => from..from + number("WARREN_SEEDS").unwrap_or(2_000),
-    };
-    println!("seeds from {}; replay one by WARREN_SEED=n", seeds.start);
-    let next = AtomicU64::new(seeds.start);
-    let totals = SEEN.map(|_| AtomicU64::new(0));
-    let (began, told) = (Instant::now(), AtomicU64::new(0));
-    let failures = std::thread::scope(|scope| {
+/// The seeds that the environment asks for.
+pub(crate) struct Seeds {
+    range: Range<u64>,
+    deadline: Option<Instant>,
+}
+
+impl Seeds {
+    /// `count` seeds from 0, unless the environment says otherwise.
+    pub(crate) fn from_environment(count: u64) -> Self {
+        let deadline = number("WARREN_MINUTES").map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
+        let from = number("WARREN_FROM").unwrap_or(0);
+        let range = match (number("WARREN_SEED"), deadline) {
+            (Some(seed), _) => seed..seed + 1,
+            (None, Some(_)) => from..u64::MAX,
+            (None, None) => from..from + number("WARREN_SEEDS").unwrap_or(count),
+        };
+        Self { range, deadline }
+    }
+
+    /// Checks the seeds on all cores, and returns the failures. Stops after a few of them.
+    pub(crate) fn run(&self, check: impl Fn(u64) -> Result<(), String> + Sync) -> Vec<String> {
+        let Range { start, end } = self.range;
+        println!("seeds from {start}; replay one with WARREN_SEED=n");
+        let next = AtomicU64::new(start);
+        let (began, told) = (Instant::now(), AtomicU64::new(0));
         let work = || {
             let mut failures = Vec::new();
             loop {
-                let late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+                let late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= seeds.end || late || failures.len() >= 5 {
+                if seed >= end || late || failures.len() >= 5 {
                     return failures;
                 }
-                match Case::of(seed).run() {
-                    Ok(world) => {
-                        for (total, (_, seen)) in totals.iter().zip(SEEN) {
-                            total.fetch_add(seen(&world), Ordering::Relaxed);
-                        }
-                    }
-                    Err(what) => {
-                        println!("{what}");
-                        failures.push(what);
-                    }
+                let result = catch_unwind(AssertUnwindSafe(|| check(seed)));
+                if let Err(what) = result.unwrap_or_else(|_| Err(format!("seed {seed} panicked"))) {
+                    println!("{what}");
+                    failures.push(what);
                 }
                 let periods = (began.elapsed().as_secs() / PROGRESS.as_secs()).max(1);
                 if told.fetch_max(periods, Ordering::Relaxed) < periods && periods > 1 {
-                    println!("{:>6} s: {} seeds", began.elapsed().as_secs(), seed + 1 - seeds.start);
+                    println!("{:>6} s: {} seeds", began.elapsed().as_secs(), seed + 1 - start);
                 }
             }
         };
-        let threads = [scope.spawn(work), scope.spawn(work)];
-        threads.into_iter().flat_map(|thread| thread.join().expect("a seed panicked")).collect::<Vec<_>>()
+        let failures: Vec<String> = std::thread::scope(|scope| {
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+        });
+        let ran = next.into_inner().min(end) - start;
+        println!("about {ran} seeds in {} s, {} of them failed", began.elapsed().as_secs(), failures.len());
+        failures
+    }
+}
+
+/// Runs the histories that the environment asks for, and returns the failures.
+pub(crate) fn run() -> Vec<String> {
+    let (ran, totals) = (AtomicU64::new(0), SEEN.map(|_| AtomicU64::new(0)));
+    let failures = Seeds::from_environment(ENOUGH).run(|seed| {
+        let world = Case::of(seed).run()?;
+        ran.fetch_add(1, Ordering::Relaxed);
+        for (total, (_, seen)) in totals.iter().zip(SEEN) {
+            total.fetch_add(seen(&world), Ordering::Relaxed);
+        }
+        Ok(())
     });
-    let ran = next.into_inner().min(seeds.end) - seeds.start;
-    let totals = totals.map(AtomicU64::into_inner);
-    println!("about {ran} seeds in {} s, {} of them wrong", began.elapsed().as_secs(), failures.len());
+    let (ran, totals) = (ran.into_inner(), totals.map(AtomicU64::into_inner));
     let seen: Vec<String> = SEEN.iter().zip(totals).map(|((what, _), total)| format!("{total} {what}")).collect();
     println!("{}", seen.join(", "));
     let nothing = SEEN.iter().zip(totals).find(|(_, total)| *total == 0);

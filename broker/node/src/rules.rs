@@ -39,6 +39,7 @@ pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
     }
     Arc::new(Rules {
         once: once.collect(),
+        keeps_notes: state.reads_notes(),
         standby,
         traced: state.policies().traces(queue),
         retry: retry(&state.policies().delayed_retry(queue)),
@@ -104,6 +105,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         standby: false,
         retry: None,
         reschedules: false,
+        keeps_notes: false,
     }
 }
 

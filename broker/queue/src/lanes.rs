@@ -108,11 +108,6 @@ impl Lanes {
         self.len == 0
     }
 
-    pub(crate) fn len_below(&self, offset: u64) -> u64 {
-        let requeued = self.requeued_from(0).take_while(|requeued| *requeued < offset).count() as u64;
-        self.lanes.iter().map(|lane| lane.len_below(offset)).sum::<u64>() + requeued
-    }
-
     fn requeued_from(&self, offset: u64) -> impl Iterator<Item = u64> {
         self.requeued.iter().flat_map(move |requeued| requeued.offsets_from(offset))
     }

@@ -16,6 +16,7 @@ mod queue;
 mod requeued;
 mod retry;
 mod rules;
+mod sizes;
 pub mod stream;
 mod timetable;
 

@@ -51,6 +51,11 @@ impl Bodies {
         self.cached.get(at).map(|(_, message)| message.clone())
     }
 
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.cached.front().is_some_and(|(first, _)| *first == offset)
+            || self.cached.binary_search_by_key(&offset, |(o, _)| *o).is_ok()
+    }
+
     /// A delivery waits for this message.
     pub(crate) fn miss(&mut self, offset: u64) {
         self.missing = Some(offset);

@@ -38,10 +38,10 @@ pub struct Settings {
     pub transfer_messages: usize,
     /// The same in bytes. The message that exceeds it still goes.
     pub transfer_bytes: usize,
-    /// The size of the read from which a new leader estimates the size of a message, in bytes.
+    /// The size of the read from which a new leader learns the sizes of inherited messages, in bytes.
     pub sample_bytes: usize,
     /// Bytes of messages about a later epoch that a queue keeps until the applied catalog shows
-    /// that epoch. The same limit applies to publishes that wait for a new leader's deduplication keys.
+    /// that epoch. The same limit applies to publishes that a new leader holds back.
     pub early_bytes: usize,
     /// How many recently ended sessions are reported to a new leader.
     pub ended_sessions: usize,
@@ -69,7 +69,7 @@ impl Default for Settings {
             read_bytes: 256 << 10,
             transfer_messages: 1_024,
             transfer_bytes: 1 << 20,
-            sample_bytes: 16 << 10,
+            sample_bytes: 1 << 20,
             early_bytes: 1 << 20,
             ended_sessions: 256,
             resend_bytes: 1 << 20,

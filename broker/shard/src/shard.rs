@@ -340,7 +340,7 @@ impl Shard {
             }
             Input::Deferred(queue, epoch, deferrals) => {
                 if self.queues.contains_key(&queue) {
-                    self.with(now, queue, effects, |local, _| local.deferred(epoch, deferrals));
+                    self.with(now, queue, effects, |local, turn| local.deferred(epoch, deferrals, turn));
                 }
             }
             Input::Discarded(queue, why, messages) => {
@@ -376,7 +376,8 @@ impl Shard {
             Input::Registered(node, boot) => {
                 // The catalog's last word counts: with a new disk a node's boots begin again at 1.
                 self.boots.insert(node, boot);
-                self.left.retain(|process, _| process.node != node || process.boot >= boot);
+                // The previous process is kept, as it may have led queues until a moment ago.
+                self.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
                 self.each_led(now, effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
             }
             Input::Forgotten(node) => {

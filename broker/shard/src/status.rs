@@ -42,7 +42,7 @@ impl Figures {
             deferred: leader.map_or(0, |leader| leader.moves.deferred()),
             totals,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
-            head_timestamp: leader.and_then(|leader| leader.supply.head_timestamp(leader.queue()?)),
+            head_timestamp: leader.and_then(|leader| leader.head_timestamp()),
             sites: sites.unwrap_or_default(),
             log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
             checkpoint: replica.map_or(0, |replica| replica.base().index.0),

@@ -448,8 +448,7 @@ pub struct QueueStatus {
     pub ready: u64,
     /// Delivered and unacknowledged.
     pub unacked: u64,
-    /// Approximate bytes of ready and unacknowledged messages. The size of messages from before
-    /// this process led is estimated from a sample.
+    /// Bytes of all messages. The size of a long backlog from before this process led is estimated.
     pub bytes: u64,
     /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
     pub deferred: u64,
@@ -459,7 +458,7 @@ pub struct QueueStatus {
     pub wanting: bool,
     /// Leader only: the exclusive or the single active consumer.
     pub sole_consumer: Option<Box<SoleConsumer>>,
-    /// Leader only: the property `timestamp` of the next message, if that is in memory.
+    /// Leader only: the property `timestamp` of the next message, once that has been read.
     pub head_timestamp: Option<u64>,
     /// Leader only: the other sites that share the queue.
     pub sites: Vec<SiteStatus>,

@@ -7,7 +7,10 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
 
-use crate::settings::Settings;
+use crate::cluster_view::ClusterView;
+
+/// A queue that had no leader for longer than this many microseconds has had an outage.
+const OUTAGE: u64 = 30_000_000;
 
 /// Why a leader does not serve consumers yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub(crate) struct Takeover {
     grace_until: Moment,
     /// The queue had no leader before, so no client holds messages.
     first_epoch: bool,
+    /// This process saw the predecessor alive a moment ago, so there was no outage in between.
+    pub(crate) is_continuous: bool,
     /// The last index of the inherited log, including the epoch's own first entry.
     pub(crate) inherited: Index,
     /// The next offset at the end of the inherited log.
@@ -41,14 +46,11 @@ pub(crate) struct Takeover {
 }
 
 impl Takeover {
-    pub(crate) fn new(
-        me: Process,
-        now: Moment,
-        assignment: &Assignment,
-        settings: &Settings,
-        inherited: Index,
-        next_offset: u64,
-    ) -> Self {
+    pub(crate) fn new(assignment: &Assignment, cluster: &ClusterView<'_>, inherited: Index, next_offset: u64) -> Self {
+        let ClusterView { me, now, settings, .. } = *cluster;
+        let was_seen = |p: Process| {
+            cluster.live.contains(&p) || cluster.left.get(&p).is_some_and(|at| now.micros_since(*at) < OUTAGE)
+        };
         // An earlier process of this node has ended, as otherwise this one could not run, and this
         // process checks its own lease anyway. A boot above this one stands for several processes,
         // whose leases have to be waited for.
@@ -59,6 +61,7 @@ impl Takeover {
             wait_until: now.plus_micros(settings.lease_wait()),
             grace_until: now.plus_micros(settings.reattach_grace),
             first_epoch: assignment.predecessor.is_none(),
+            is_continuous: assignment.predecessor.is_some_and(was_seen),
             inherited,
             next_offset,
             claimed: BTreeSet::new(),
@@ -115,7 +118,19 @@ mod tests {
     fn over_at_once(predecessor: Process) -> bool {
         let me = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(3) };
         let assignment = Assignment { predecessor: Some(predecessor), ..Assignment::default() };
-        Takeover::new(me, Moment(0), &assignment, &Settings::default(), Index(0), 0).predecessor_over(Moment(0))
+        let cluster = ClusterView {
+            now: Moment(0),
+            wall: 0,
+            me,
+            lease: Moment(0),
+            live: &BTreeSet::new(),
+            left: &Default::default(),
+            boots: &FxHashMap::default(),
+            links: &FxHashMap::default(),
+            lost: &BTreeSet::new(),
+            settings: &crate::Settings::default(),
+        };
+        Takeover::new(&assignment, &cluster, Index(0), 0).predecessor_over(Moment(0))
     }
 
     #[test]

@@ -63,6 +63,12 @@ impl State {
         self.version >= 8
     }
 
+    /// Whether every node can read the notes that leaders write into their queues' logs.
+    #[must_use]
+    pub const fn reads_notes(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether deleting a vhost deletes its policies.
     #[must_use]
     pub const fn deletes_policies_with_vhost(&self) -> bool {
@@ -95,10 +101,10 @@ impl State {
             if to >= 5 {
                 self.drain_voters();
             }
-            // The routes and rules of delayed-message exchanges depend on the version.
+            // The routes and rules of delayed-message exchanges depend on the version, and notes concern all queues.
             changes.push(Change::Policies);
-            let rooms = self.queues.iter().filter(|(_, queue)| queue.waiting_room_of.is_some());
-            changes.extend(rooms.map(|(room, _)| Change::Queue(*room)));
+            let affected = self.queues.iter().filter(|(_, queue)| reaches_eight || queue.waiting_room_of.is_some());
+            changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.
             self.replan_all(changes);
         }

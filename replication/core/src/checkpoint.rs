@@ -12,6 +12,8 @@ use crate::queue_state::QueueState;
 use crate::types::{Epoch, Index, Offset, Position, QueueId};
 
 const VERSION: u8 = 4;
+/// The same, followed by notes. Written only if there are any, so that a rollback can read the others.
+const VERSION_WITH_NOTES: u8 = 5;
 
 /// Why bytes are not a checkpoint of this queue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +48,7 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole
     let known = log.history().partition_point(|first| first.index <= index);
     let mut out = BytesMut::with_capacity(256);
     out.put_u32_le(0);
-    out.put_u8(VERSION);
+    out.put_u8(if queue_state.notes().is_some() { VERSION_WITH_NOTES } else { VERSION });
     out.put_u64_le(queue.0);
     out.put_position(log.base());
     out.put_varint(log.base_offset().0);
@@ -105,7 +107,7 @@ impl Checkpoint {
             return Err(CheckpointError::Checksum);
         }
         let version = from.u8()?;
-        if version != VERSION {
+        if version != VERSION && version != VERSION_WITH_NOTES {
             return Err(CheckpointError::Version(version));
         }
         let of = QueueId(from.u64()?);
@@ -136,7 +138,10 @@ impl Checkpoint {
         let whole = Whole { at: from.position()?, from: Epoch(from.varint()?) };
         let marks = Marks::decode(&mut from)?;
         let bytes = from.varint()?;
-        let queue_state = QueueState::decode(&mut from)?;
+        let mut queue_state = QueueState::decode(&mut from)?;
+        if version == VERSION_WITH_NOTES {
+            queue_state.decode_notes(&mut from)?;
+        }
         if from.remaining() > 0 {
             return Err(CheckpointError::Malformed("bytes left over"));
         }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::keys::Key;
 use crate::message::{Message, SettleReason};
+use crate::notes::Note;
 use crate::record::{Record, push_run};
 use crate::settings::Settings;
 use crate::types::{Index, Moment, Offset, Process, RemoteQueue, Session};
@@ -192,6 +193,11 @@ impl EntryBuilder {
     pub(crate) fn reclaim(&mut self, offsets: &[Offset]) {
         self.bytes += offsets.len() * 8;
         self.records.push(Record::Reclaim { ranges: runs(offsets) });
+    }
+
+    pub(crate) fn note(&mut self, note: Note) {
+        self.bytes += note.weight();
+        self.records.push(Record::Note(note));
     }
 
     pub(crate) fn watermark(&mut self, offset: Offset) {

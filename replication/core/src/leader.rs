@@ -169,6 +169,7 @@ impl Leader {
                 self.builder.reserve(site, first, &offsets);
             }
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
+            Proposal::Note(note) => self.builder.note(note),
             Proposal::Watermark(offset) => self.builder.watermark(offset),
             Proposal::EndSession(session) => {
                 if self.appended.get(&session).is_some() {

@@ -22,6 +22,7 @@ mod mirror;
 #[cfg(test)]
 mod model;
 pub mod mutation;
+pub mod notes;
 mod plural;
 mod progress;
 #[cfg(test)]

@@ -53,10 +53,31 @@ impl Message {
         is_marked(&self.properties)
     }
 
+    /// Whether its property `priority` is above 4, which quorum queues deliver first.
+    #[must_use]
+    pub fn has_high_priority(&self) -> bool {
+        const PRIORITY: u8 = 0x08;
+        const DELIVERY_MODE: u8 = 0x10;
+        /// Content type, content encoding and headers: the flag and the size of the length prefix.
+        const STRINGS: [(u8, usize); 3] = [(0x80, 1), (0x40, 1), (0x20, 4)];
+        let priority = || {
+            let ([flags, _], mut rest) = self.properties.split_first_chunk()?;
+            if flags & PRIORITY == 0 {
+                return None;
+            }
+            for (_, prefix) in STRINGS.into_iter().filter(|(flag, _)| flags & flag != 0) {
+                let (length, value) = rest.split_at_checked(prefix)?;
+                rest = value.get(length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))..)?;
+            }
+            rest.get(usize::from(flags & DELIVERY_MODE != 0)).copied()
+        };
+        priority().is_some_and(|priority| priority > 4)
+    }
+
     /// Whether a leader has to read its properties, whatever the queue's rules are.
     #[must_use]
     pub fn is_special(&self) -> bool {
-        self.has_expiration() || self.is_marked()
+        self.has_expiration() || self.is_marked() || self.has_high_priority()
     }
 
     /// The number of bytes that the message counts for in budgets and limits.

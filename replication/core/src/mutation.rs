@@ -93,6 +93,13 @@ rules! {
         TakeBackReturned "§4.9" "end reservations when a link disconnects",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
     }
+    /// Those of the shards that lose no message, so that only a comparison of two runs notices them.
+    OBSERVABLE {
+        ForgetNotes "§6.10" "a new leader ignores pauses, moves to the back and deferred dead letters",
+        ForgetUsage "§6.10" "a new leader takes the queue for one that was just declared",
+        ForgetStanding "§6.8" "a new leader chooses another single active consumer",
+        RefuseEarly "§6.10" "a new leader applies limits before it knows which messages are ready",
+    }
 }
 
 #[cfg(any(test, feature = "mutations"))]

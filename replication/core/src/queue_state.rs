@@ -1,5 +1,5 @@
 //! The state of a queue, derived from its committed log: live offsets, delivery counts, watermark,
-//! sessions and reservations. It never contains anything uncommitted (§5.2).
+//! sessions, reservations and notes. It never contains anything uncommitted (§5.2).
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::keys::Keys;
 use crate::mutation::{self, Mutation};
+use crate::notes::Notes;
 use crate::ranges::{self, RangeSet};
 use crate::record::{Entry, Record};
 use crate::reserved::Reserved;
@@ -25,7 +26,7 @@ pub struct QueueState {
     next_offset: Offset,
     watermark: Offset,
     live: RangeSet,
-    /// Live offsets of entries in which any message has an expiration or the broker's mark.
+    /// Live offsets of entries in which any message is special ([`crate::message::Message::is_special`]).
     expiring: RangeSet,
     /// Live offsets of refused messages that are kept in order to be dead-lettered.
     doomed: RangeSet,
@@ -33,6 +34,8 @@ pub struct QueueState {
     counts: BTreeMap<u64, u32>,
     reserved: Reserved,
     sessions: SessionTable,
+    /// `None` if there are none, as in most queues.
+    notes: Option<Box<Notes>>,
 }
 
 impl QueueState {
@@ -54,7 +57,7 @@ impl QueueState {
         &self.live
     }
 
-    /// Live offsets that include every message with an expiration of its own or the broker's mark.
+    /// Live offsets that include every special message ([`crate::message::Message::is_special`]).
     #[must_use]
     pub fn expiring(&self) -> &RangeSet {
         &self.expiring
@@ -107,7 +110,13 @@ impl QueueState {
         &self.sessions
     }
 
-    /// The queue state at the base of a log, where everything before is settled. Sessions and
+    /// The notes in force, if there are any.
+    #[must_use]
+    pub fn notes(&self) -> Option<&Notes> {
+        self.notes.as_deref()
+    }
+
+    /// The queue state at the base of a log, where everything before is settled. Sessions, usage and
     /// watermark may be of a later index, since replaying entries over them changes nothing (§5.3).
     pub(crate) fn at_base(&self, base: Position, next_offset: Offset) -> Self {
         Self {
@@ -125,6 +134,7 @@ impl QueueState {
                 true => SessionTable::default(),
                 false => self.sessions.clone(),
             },
+            notes: self.notes().map(Notes::without_messages).filter(|notes| !notes.is_empty()).map(Box::new),
         }
     }
 
@@ -180,6 +190,7 @@ impl QueueState {
                             && (count == self.count(offset) + 1 || mutation::on(Mutation::CountAnyReturn));
                         if counts {
                             self.counts.insert(offset.0, count);
+                            self.notes.iter_mut().for_each(|notes| notes.returned(offset.0..offset.0 + 1));
                         }
                         if let Some(told) = told.as_deref_mut() {
                             if counts {
@@ -211,6 +222,7 @@ impl QueueState {
                         });
                     }
                 }
+                Record::Note(note) => self.notes.get_or_insert_default().apply(note, &self.live, self.next_offset.0),
                 Record::Watermark(offset) => self.watermark = self.watermark.max(*offset),
                 Record::EndSession(session) => self.sessions.end(session),
                 Record::EndOrigin(queue) => self.sessions.end_origin(queue),
@@ -222,6 +234,7 @@ impl QueueState {
                 }
             }
         }
+        self.notes.take_if(|notes| notes.is_empty());
         if let Some(told) = told {
             told.watermark = self.watermark;
         }
@@ -238,6 +251,9 @@ impl QueueState {
         }
         if !self.reserved.is_empty() {
             self.reserved.remove(first..end, |_| {});
+        }
+        if let Some(notes) = &mut self.notes {
+            notes.settled(first..end);
         }
         for marked in [&mut self.expiring, &mut self.doomed] {
             if !marked.is_empty() {
@@ -278,6 +294,15 @@ impl QueueState {
         }
         self.reserved.encode(out);
         self.sessions.encode(out);
+        if let Some(notes) = &self.notes {
+            notes.encode(out);
+        }
+    }
+
+    /// Reads the notes that follow the rest of the state, if the checkpoint says that there are any.
+    pub(crate) fn decode_notes(&mut self, from: &mut Reader<'_>) -> Result<(), Malformed> {
+        self.notes = Some(Box::new(Notes::decode(from)?));
+        Ok(())
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {

@@ -20,6 +20,7 @@ use bytes::Bytes;
 
 use crate::keys::Key;
 use crate::message::{Message, MirrorMessage, SettleReason};
+use crate::notes::Note;
 use crate::types::{Assignment, Boot, Damage, Index, LogEnd, Member, NodeId, Offset, Process, RemoteQueue, Session};
 
 /// An input of a replica.
@@ -118,6 +119,8 @@ pub enum Proposal {
     EndOrigin(RemoteQueue),
     /// The next message gets at least this offset. Nothing of it is in the log before that message is.
     SkipTo(Offset),
+    /// Records a decision for the next leader.
+    Note(Note),
 }
 
 /// How a queue with limits or de-duplication treats new messages (§4.8). The terms do not apply to
@@ -236,7 +239,7 @@ pub struct Committed {
     pub index: Index,
     /// When it was appended ([`crate::record::Entry::time`]).
     pub time: u64,
-    /// Whether any of its messages has an expiration of its own or the broker's mark.
+    /// Whether any of its messages is special ([`crate::message::Message::is_special`]).
     pub expiring: bool,
     /// The offset of the first new message. The others follow without gaps.
     pub first_offset: Offset,

@@ -11,6 +11,7 @@ use warren_shard::Shard;
 use warren_shard::step::{CatalogRequest, Input};
 
 use super::{Event, MS, Mutation, Up, World};
+use crate::catalog::command;
 use crate::clients::{Client, Kind};
 use crate::sites::Link;
 use crate::streams::Reader;
@@ -290,48 +291,21 @@ impl World {
             return;
         }
         let Some(up) = &self.nodes[node].up else { return };
-        match request {
-            CatalogRequest::Isr { from, isr, trailing } => {
-                self.commit(&Command::ChangeIsr { queue, epoch: from.epoch, version: from.version, isr, trailing });
-            }
-            CatalogRequest::Resign(from) => {
-                let live = up.live.iter().copied().collect();
-                let (epoch, version) = (from.epoch, from.version);
-                self.commit(&Command::Resign { queue, epoch, version, live, released: false });
-            }
-            CatalogRequest::Offer { to, end } => {
-                let process = up.process;
-                self.commit(&Command::Offer { queue, epoch: to.epoch, process, end });
-            }
-            CatalogRequest::Witness { epoch, next } => {
-                if self.commit(&Command::Witness { queue, process: up.process, epoch, next }) {
-                    self.oracle.witnessed(queue, epoch, next.0);
-                }
-            }
-            CatalogRequest::Damaged(damage) => {
-                self.commit(&Command::Damaged { queue, process: up.process, damage });
-            }
-            CatalogRequest::HandOver { from, to } => {
-                let live = up.live.iter().copied().collect();
-                let (epoch, version) = (from.epoch, from.version);
-                self.commit(&Command::Handover { queue, epoch, version, to: Some(to), live, released: true });
+        let is_committed = self.commit(&command(queue, request.clone(), up.process, up.live.iter().copied().collect()));
+        match &request {
+            CatalogRequest::Witness { epoch, next } if is_committed => self.oracle.witnessed(queue, *epoch, next.0),
+            CatalogRequest::HandOver { from, .. } => {
                 self.handovers += u64::from(self.catalog.queues.get(&queue).is_some_and(|now| now.epoch > from.epoch));
                 // A request may reach the catalog a second time, and late.
                 if self.rng.percent(20) {
                     let delay = self.rng.between(MS, 60 * MS);
-                    self.at(
-                        delay,
-                        node,
-                        Event::CatalogRequest { queue, request: CatalogRequest::HandOver { from, to } },
-                    );
+                    self.at(delay, node, Event::CatalogRequest { queue, request });
                 }
             }
-            CatalogRequest::KeepLeading(from) => {
-                self.commit(&Command::KeepLeading { queue, epoch: from.epoch, version: from.version });
-            }
             CatalogRequest::DeleteUnused(_) => {
-                self.oracle.fail(|| format!("{queue:?} is not of the kind that deletes itself"))
+                self.oracle.fail(|| format!("{queue:?} is not of the kind that deletes itself"));
             }
+            _ => {}
         }
     }
 }

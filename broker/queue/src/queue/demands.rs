@@ -17,7 +17,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
         self.reserved.learn(offset, priority);
         if !self.contains(offset) {
-            self.ready_bytes += u64::from(weight);
+            self.sizes.add(offset, weight);
             self.ready.insert(offset, priority);
         }
         self.next = self.next.max(offset + 1);
@@ -41,6 +41,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Forgets when messages are due, as that is about to be learned anew.
     pub fn forget_times(&mut self) {
         self.timetable.clear();
+        self.holds.values_mut().for_each(|hold| hold.overdue = false);
+        self.reserved.forget_overdue();
     }
 
     /// When the next message may be due. That message may have left the queue already.
@@ -92,6 +94,14 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.ready.move_to_back(offset, self.next);
     }
 
+    /// Restores an earlier leader's [`Queue::move_to_back`], which it made when the next offset was `next`.
+    pub fn restore_move_to_back(&mut self, offset: u64, next: u64) {
+        if let Some(lane) = self.ready.remove(offset) {
+            self.ready.insert(offset, lane);
+            self.ready.move_to_back(offset, next);
+        }
+    }
+
     /// Bytes of the bodies of ready messages, if a rule limits them; otherwise 0.
     #[must_use]
     pub fn body_bytes(&self) -> u64 {
@@ -111,7 +121,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             if hold.stage == Stage::Settling {
                 return false;
             }
-            self.ready_bytes += u64::from(hold.weight);
             if let Some(hold) = self.holds.remove(&offset) {
                 self.untie(hold);
             }

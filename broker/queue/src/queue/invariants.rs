@@ -15,13 +15,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             !self.ready.contains(*offset) && !self.leaving.contains(*offset) && !self.resting.contains(*offset)
         };
         let leaving = self.holds.values().filter(|hold| hold.stage != Stage::Held).count() as u64;
-        let bytes: u64 = self.holds.values().map(|hold| u64::from(hold.weight)).sum();
+        let returning = self.holds.values().filter(|hold| hold.stage == Stage::Returning).count() as u64;
         let live = self.leaving.iter().all(|range| self.ready.first_from(range.start).is_none_or(|at| at >= range.end));
         let rules = [
             (self.holds.keys().all(held), "who has a message has it alone"),
             (live, "what leaves is not ready"),
             (leaving == self.leaving_holds, "what leaves its holder is counted"),
-            (bytes == self.held_bytes, "what is held is weighed"),
+            (returning == self.returning_holds, "returns under way are counted"),
             (self.consumers_know(), "who has messages knows how many"),
             (self.consumers.keys().len() as u64 == self.consumers.all_attached(), "who is attached is counted"),
         ];

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::consumers::{Consumers, ExclusiveUse, Options, Window};
 use crate::lanes::Lanes;
 use crate::rules::{Kind, Rules};
+use crate::sizes::Sizes;
 use crate::timetable::Timetable;
 use notices::Notices;
 use reserved::Reserved;
@@ -61,7 +62,7 @@ pub struct Counts {
     pub unacked: u64,
     /// Consumers, not counting links of other sites.
     pub consumers: u32,
-    /// Approximate bytes of ready and held messages.
+    /// Bytes of all messages. In a long queue this can be an estimate.
     pub bytes: u64,
     /// Whether nothing is ready and a consumer has room. Consumers with a negative priority, such
     /// as federation's links, do not count, as they take only what others leave.
@@ -90,6 +91,7 @@ enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Hold {
     slot: u32,
+    /// The message's size; 0 if it was claimed, and the size is not known.
     weight: u32,
     count: u32,
     stage: Stage,
@@ -129,6 +131,8 @@ pub struct Queue<K> {
     resting: Resting,
     /// The number of holds whose settle or return is on its way into the log.
     leaving_holds: u64,
+    /// The number of those that return.
+    returning_holds: u64,
     /// The offset after the highest one ever published.
     next: u64,
     /// Messages below this offset may have been delivered by an earlier leader (§6.8), or before they
@@ -145,13 +149,7 @@ pub struct Queue<K> {
     /// delivered.
     open: bool,
     consumers: Consumers<K>,
-    /// The estimated size of messages that the queue began with, whose real sizes are not known.
-    typical: Option<u32>,
-    /// The offset after the last of these messages.
-    unweighed: u64,
-    /// Bytes of ready and leaving messages. Messages of unknown size count as `typical`.
-    ready_bytes: u64,
-    held_bytes: u64,
+    sizes: Sizes,
 }
 
 impl<K: Copy + Eq + Hash> Queue<K> {
@@ -163,10 +161,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         next: u64,
         inherited: u64,
     ) -> Self {
-        let mut ready = Lanes::new(next);
-        for range in live {
-            ready.insert_range(range);
-        }
+        let (mut ready, live) = (Lanes::new(next), RangeSet::from_iter(live));
+        live.iter().for_each(|range| ready.insert_range(range));
         Self {
             ready,
             leaving: RangeSet::default(),
@@ -174,6 +170,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             reserved: Reserved::default(),
             resting: Resting::default(),
             leaving_holds: 0,
+            returning_holds: 0,
             next,
             inherited: inherited.min(next),
             watermark: 0,
@@ -182,10 +179,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             overdue: Vec::new(),
             open: false,
             consumers: Consumers::new(window),
-            typical: None,
-            unweighed: next,
-            ready_bytes: 0,
-            held_bytes: 0,
+            sizes: Sizes::inherit(live),
         }
     }
 
@@ -194,6 +188,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if self.holds.is_empty() {
             self.holds.shrink_to(3);
         }
+        self.sizes.shrink();
     }
 
     /// Opens the queue, as all claims have arrived or are too late. Messages that nobody claimed
@@ -244,27 +239,21 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             return;
         }
         let known = (start - first) as usize;
-        self.ready_bytes += weights[known..].iter().map(|w| u64::from(*w)).sum::<u64>();
+        (start..).zip(&weights[known..]).for_each(|(offset, weight)| self.sizes.add(offset, *weight));
         self.ready.insert_range(start..end);
         self.next = end;
     }
 
-    /// Sets the estimated size of the messages that the queue began with. Only the first estimate
-    /// counts.
-    pub fn weighed(&mut self, typical: u32) {
-        if self.typical.is_some() {
-            return;
-        }
-        self.typical = Some(typical);
-        let restored = self.ready.len_below(self.unweighed)
-            + self.leaving.len_below(self.unweighed)
-            + self.reserved.waiting_below(self.unweighed)
-            + self.resting.len_below(self.unweighed);
-        self.ready_bytes += restored * u64::from(typical);
-        for hold in self.holds.values_mut().filter(|hold| hold.weight == 0) {
-            hold.weight = typical;
-            self.held_bytes += u64::from(typical);
-        }
+    /// The messages that the queue began with and that do not count towards its bytes yet.
+    #[must_use]
+    pub fn unweighed(&self) -> &RangeSet {
+        self.sizes.unweighed()
+    }
+
+    /// Counts the [`Queue::unweighed`] messages: those in `sample` (offset and size, ascending)
+    /// exactly, and each of the others as `mean` bytes.
+    pub fn weigh(&mut self, sample: &[(u64, u32)], mean: u32) {
+        self.sizes.weigh(sample, mean);
     }
 
     /// Attaches a consumer behind the others. If it is attached already, it is renewed: its
@@ -391,7 +380,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let slot = self.consumers.front()?;
         let key = self.consumers.key(slot)?;
         let (offset, lane) = self.ready.pop()?;
-        self.take(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue: false });
+        self.holds.insert(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue: false });
         self.consumers.served(slot, weight);
         let no_ack = self.consumers.is_no_ack(slot);
         Some(Delivered { key, offset, redelivered: self.redelivered(offset, count), no_ack })
@@ -402,7 +391,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.deliverable()?;
         let (offset, lane) = self.ready.pop()?;
         let slot = self.consumers.slot(key);
-        self.take(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue: false });
+        self.holds.insert(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue: false });
         self.consumers.holds(slot);
         Some(Delivered { key, offset, redelivered: self.redelivered(offset, count), no_ack: false })
     }
@@ -422,8 +411,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         };
         let Some((lane, overdue)) = place else { return false };
         let slot = self.consumers.slot(key);
-        let weight = self.typical.unwrap_or(0);
-        self.take(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue });
+        self.holds.insert(offset, Hold { slot, weight: 0, count, stage: Stage::Held, lane, overdue });
         self.consumers.holds(slot);
         true
     }
@@ -471,7 +459,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if let Some(hold) = self.holds.get_mut(&offset) {
             match std::mem::replace(&mut hold.stage, Stage::Settling) {
                 Stage::Settling => return Leave::Already,
-                Stage::Returning => {}
+                Stage::Returning => self.returning_holds -= 1,
                 Stage::Held => self.leaving_holds += 1,
             }
             self.consumers.leaves(hold.slot);
@@ -497,7 +485,14 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
         hold.stage = Stage::Returning;
         self.leaving_holds += 1;
+        self.returning_holds += 1;
         true
+    }
+
+    /// Whether the return of any message is on its way into the log.
+    #[must_use]
+    pub fn is_any_returning(&self) -> bool {
+        self.returning_holds > 0
     }
 
     /// Makes all ready messages leave. Returns their ranges, ascending.
@@ -515,6 +510,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let was_reserved = self.reserved.forget(offset);
         if let Some(hold) = self.holds.remove(&offset) {
             self.ready.forget(offset);
+            self.sizes.remove(offset, Some(hold.weight).filter(|weight| *weight > 0));
             return self.untie(hold);
         }
         let was_here = self.ready.remove(offset).is_some()
@@ -523,12 +519,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             || self.resting.remove(offset);
         self.ready.forget(offset);
         if was_here {
-            // The sizes of ready messages are not kept one by one, so the average is subtracted.
-            let rest = self.ready.len() + self.leaving.len() + self.reserved.idle() + self.resting.len();
-            self.ready_bytes -= self.ready_bytes / (rest + 1);
-            if rest == 0 {
-                self.ready_bytes = 0;
-            }
+            self.sizes.remove(offset, None);
         }
         None
     }
@@ -576,7 +567,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             ready: self.ready.len() + waiting,
             unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + resting,
             consumers: self.consumers.attached(),
-            bytes: self.ready_bytes + self.held_bytes,
+            bytes: self.sizes.bytes(),
             wanting: self.ready.is_empty() && self.consumers.is_wanting(),
         }
     }
@@ -585,20 +576,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         count > 0 || offset < self.inherited
     }
 
-    fn take(&mut self, offset: u64, hold: Hold) {
-        // Sizes are partly estimated, so the sum may reach 0 before the messages do, or the other
-        // way round.
-        let rest = self.ready_bytes.saturating_sub(u64::from(hold.weight));
-        let others = self.reserved.idle() + self.resting.len();
-        let none = self.ready.is_empty() && self.leaving.is_empty() && others == 0;
-        self.ready_bytes = if none { 0 } else { rest };
-        self.held_bytes += u64::from(hold.weight);
-        self.holds.insert(offset, hold);
-    }
-
     fn put_back(&mut self, offset: u64) -> Option<K> {
         let hold = self.holds.remove(&offset)?;
-        self.ready_bytes += u64::from(hold.weight);
         if self.reserved.put_back(offset, hold.overdue) {
             // It waits for the next link of its site.
         } else if hold.overdue {
@@ -613,10 +592,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Ends a hold, for whatever reason. Returns the holder.
     fn untie(&mut self, hold: Hold) -> Option<K> {
         let key = self.consumers.key(hold.slot);
-        self.held_bytes -= u64::from(hold.weight);
         if hold.stage != Stage::Held {
             self.leaving_holds -= 1;
         }
+        self.returning_holds -= u64::from(hold.stage == Stage::Returning);
         if hold.stage != Stage::Settling {
             self.consumers.leaves(hold.slot);
         }

@@ -62,10 +62,6 @@ impl Reserved {
         self.sites.iter().map(|site| site.waiting.len() + site.coming + site.leaving).sum()
     }
 
-    pub(super) fn waiting_below(&self, offset: u64) -> u64 {
-        self.sites.iter().map(|site| site.waiting.len_below(offset)).sum()
-    }
-
     fn site(&mut self, site: u32) -> &mut Site {
         let at = site as usize;
         if self.sites.len() <= at {
@@ -110,6 +106,10 @@ impl Reserved {
     /// The message has come due. False if it is not reserved.
     pub(super) fn is_due(&mut self, offset: u64) -> bool {
         self.tickets.get_mut(&offset).map(|ticket| ticket.overdue = true).is_some()
+    }
+
+    pub(super) fn forget_overdue(&mut self) {
+        self.tickets.values_mut().for_each(|ticket| ticket.overdue = false);
     }
 
     /// Sets the lane of a message whose priority has become known.
@@ -220,7 +220,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let slot = self.consumers.front_of(site)?;
         let key = self.consumers.key(slot)?;
         let (lane, overdue) = self.reserved.claim(offset, Some(site))?;
-        self.take(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue });
+        self.holds.insert(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue });
         self.consumers.served(slot, weight);
         Some(Delivered { key, offset, redelivered: self.redelivered(offset, count), no_ack: false })
     }

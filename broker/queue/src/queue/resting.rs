@@ -24,10 +24,6 @@ impl Resting {
         self.messages.len()
     }
 
-    pub(super) fn len_below(&self, offset: u64) -> u64 {
-        self.messages.len_below(offset)
-    }
-
     pub(super) fn contains(&self, offset: u64) -> bool {
         !self.messages.is_empty() && self.messages.contains(offset)
     }

@@ -67,26 +67,36 @@ impl Leader {
         Closing::Closed { at: (self.epoch, self.assignment.version), messages: counts.ready }
     }
 
+    /// Brings the queue's usage, and the note of it, up to date.
+    pub(super) fn note_usage(&mut self, log: &mut Log<'_>) {
+        let has_consumers = self.queue.as_ref().is_some_and(|queue| queue.counts().consumers > 0);
+        self.left_unused &= !has_consumers;
+        self.usage.set_consumers(has_consumers, log.clock.now);
+        if let Some(entry) = self.usage.note(&self.rules, log) {
+            self.questions.noting_usage(entry);
+        }
+    }
+
     /// What to ask of the catalog, if anything: to delete an unused queue, or to change the entry
     /// of one that has been closed for too long.
-    pub(super) fn request(&mut self, now: Moment, auto_delete: bool) -> Option<CatalogRequest> {
-        let used = self.queue.as_ref().is_none_or(|queue| queue.counts().consumers > 0);
-        self.left_unused &= auto_delete && !used;
-        // The moment at which the last consumer leaves counts as use, too.
-        if std::mem::replace(&mut self.in_use, used) || used {
-            self.used = now;
-        }
+    pub(super) fn request(&mut self, now: Moment) -> Option<CatalogRequest> {
+        self.left_unused &= self.usage.auto_delete;
         if let Some(closed) = self.closed.as_mut().filter(|closed| now.micros_since(closed.since) >= LONGEST) {
             closed.since = now;
             let from = Arc::clone(&self.assignment);
             return Some(CatalogRequest::Isr { isr: from.isr.clone(), trailing: from.trailing.clone(), from });
         }
         let said_lately = self.unused_said.is_some_and(|at| now.micros_since(at) < UNUSED_RETRY);
-        if said_lately || !(self.left_unused || self.is_forgotten(now)) {
+        let has_expired = self.usage.expiry(&self.rules).is_some_and(|expiry| expiry <= now);
+        if said_lately || !(self.left_unused || has_expired) {
+            return None;
+        }
+        self.close_now(now);
+        // Dead letters in transit would be deleted with the queue, and a returned message may become one.
+        if self.moves.is_in_transit() || self.queue.as_ref().is_some_and(|queue| queue.is_any_returning()) {
             return None;
         }
         self.unused_said = Some(now);
-        self.close_now(now);
         Some(CatalogRequest::DeleteUnused(Arc::clone(&self.assignment)))
     }
 }

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_queue::Queue;
+use warren_queue::{Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Proposal;
 use warren_replication::types::{Moment, Offset, Process, Session};
 
 use super::Log;
+use super::notes::propose_return;
 use crate::cluster_view::ClusterView;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +32,11 @@ impl Departed {
     /// Whether no process is missing.
     pub(super) fn is_empty(&self) -> bool {
         self.absent.is_empty()
+    }
+
+    /// Whether the messages of a missing process are about to be returned.
+    pub(super) fn is_returning(&self, cluster: &ClusterView<'_>) -> bool {
+        self.absent.keys().any(|process| cluster.is_gone(*process))
     }
 
     /// Detaches the consumers of missing processes. The messages that they hold stay held.
@@ -64,11 +70,11 @@ impl Departed {
     /// has certainly ended.
     ///
     /// Returns whether any of these processes had consumers, and the messages that were delivered
-    /// more than `limit` times, which have left the queue.
+    /// more often than the rules allow, which have left the queue.
     pub(super) fn give_back(
         &mut self,
         queue: &mut Queue<ConsumerKey>,
-        limit: Option<u32>,
+        rules: &Rules,
         log: &mut Log<'_>,
         cluster: &ClusterView<'_>,
     ) -> (bool, Vec<u64>) {
@@ -95,7 +101,7 @@ impl Departed {
         });
         let (mut offsets, mut dead) = (Vec::new(), Vec::new());
         for (offset, count) in queue.held_by(|key| left.contains(&key.process)) {
-            if limit.is_some_and(|limit| count >= limit) && !queue.is_reserved(offset) {
+            if rules.delivery_limit.is_some_and(|limit| count >= limit) && !queue.is_reserved(offset) {
                 if queue.doom(offset) {
                     dead.push(offset);
                 }
@@ -104,7 +110,7 @@ impl Departed {
             }
         }
         if !offsets.is_empty() {
-            log.propose(Proposal::Return { offsets });
+            propose_return(offsets, false, rules, log);
         }
         (consumed, dead)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Overflow, Reason, Rules};
 use warren_replication::message::Message;
 use warren_replication::step::Terms;
+use warren_replication::types::Offset;
 
 use super::{Leader, Log};
 use crate::{dedup_keys, standby};
@@ -26,10 +27,8 @@ pub(super) struct Gate {
 impl Gate {
     /// Publishes with this many bytes of bodies were proposed. The log now ends at offset `end`.
     pub(super) fn proposed(&mut self, end: u64, bytes: u64) {
-        if self.bodies.back().is_none_or(|(last, _)| *last < end) {
-            self.bodies.push_back((end, bytes));
-            self.bytes += bytes;
-        }
+        self.bodies.push_back((end, bytes));
+        self.bytes += bytes;
     }
 
     /// Everything below this offset is committed.
@@ -49,6 +48,20 @@ impl Leader {
     /// Whether the bytes of uncommitted publishes have to be counted.
     pub(super) fn weighs_publishes(&self) -> bool {
         refuses(&self.rules) && self.rules.max_bytes.is_some()
+    }
+
+    /// Whether the limits allow these publishes even if all messages in the log are ready.
+    pub(super) fn surely_fit(&self, messages: &[(u64, Message)], log: &Log<'_>) -> bool {
+        let state = log.queue_state();
+        let length = state.live().len() + (log.replica.next_offset().0 - state.next_offset().0) + messages.len() as u64;
+        let bytes = || {
+            let first = state.live().first().map_or(state.next_offset(), Offset);
+            let logged = log.replica.parts(first).next().map_or(0, |(_, bytes, _)| bytes);
+            logged + self.gate.bytes + messages.iter().map(|(_, message)| message.body.len() as u64).sum::<u64>()
+        };
+        !refuses(&self.rules)
+            || self.rules.max_length.is_none_or(|max| length <= max)
+                && self.rules.max_bytes.is_none_or(|max| bytes() <= max)
     }
 
     /// The conditions under which these publishes are taken.

@@ -3,8 +3,8 @@
 //! longer in memory, it is learned by reading the log in order. Messages become ready in order, so
 //! those behind an unread one wait for it.
 //!
-//! A queue without such rules, whose messages have no expiration of their own and whose publishers
-//! do not want to hear of them, costs only a look at one flag for each entry.
+//! A queue without such rules, whose messages have neither an expiration, a high priority nor the
+//! broker's mark, costs only a look at one flag for each entry.
 
 use std::sync::Arc;
 
@@ -39,7 +39,6 @@ pub(super) struct Intake {
 /// Whether these rules need to examine every message.
 fn asks(rules: &Rules) -> bool {
     rules.max_priority > 0
-        || rules.two_priorities
         || rules.message_ttl.is_some()
         || rules.max_bytes.is_some()
         || rules.releases_keys

@@ -11,6 +11,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Offset, Process};
 
+use super::notes::propose_return;
 use super::questions::Question;
 use super::{Leader, Log, only, options, with_origins};
 use crate::cluster_view::ClusterView;
@@ -21,7 +22,7 @@ impl Leader {
     /// Handles a message that an entry node has sent to this epoch's leader.
     pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         let Some(message) = self.hold_orders(message) else { return };
-        let Some(message) = self.hold_for_keys(from, message, cluster.settings.early_bytes) else { return };
+        let Some(message) = self.hold_publish(from, message, log, cluster.settings.early_bytes) else { return };
         match message {
             // The entry node repeats the publish, or nacks it once the queue is gone.
             ToLeader::Publish { .. } if self.is_closed() => {}
@@ -31,10 +32,12 @@ impl Leader {
                 let terms = with_origins(self.terms(&messages, log), origins);
                 let weighs = self.weighs_publishes();
                 let bodies = if weighs { messages.iter().map(|(_, m)| m.body.len() as u64).sum() } else { 0 };
+                let start = log.replica.next_offset();
                 let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
                 self.questions.publishing(session, entry);
                 let end = log.replica.next_offset();
-                if weighs {
+                // Repeated publishes add nothing, and no commit would release their bytes.
+                if weighs && end > start {
                     self.gate.proposed(end.0, bodies);
                 }
                 if session.restores() {
@@ -108,6 +111,12 @@ impl Leader {
     }
 
     fn take(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>) {
+        let is_use = matches!(message, ToLeader::Get { .. })
+            || matches!(message, ToLeader::Count { request } if request & ONLY_WAITS == 0);
+        if is_use && !self.is_closed() {
+            self.usage.touch(log.clock.now);
+            self.note_usage(log);
+        }
         let Some(queue) = &mut self.queue else { return };
         match message {
             ToLeader::Claim { consumers, held, .. } => self.claim(from, &consumers, &held, log.queue_state()),
@@ -121,6 +130,7 @@ impl Leader {
                 let message = ToEntry::Consuming { consumer: spec.key, outcome };
                 self.outboxes.to(from).consuming.push(message);
                 self.attached(&spec);
+                self.note_usage(log);
             }
             ToLeader::Cancel { consumer } => {
                 self.left_unused |= queue.detach(&consumer);
@@ -169,7 +179,7 @@ impl Leader {
                     self.retries.returning(&self.rules, &counting);
                 }
                 if !counting.is_empty() {
-                    let entry = log.propose(Proposal::Return { offsets: counting });
+                    let entry = propose_return(counting, unused, &self.rules, log);
                     self.questions.returning(from, entry);
                 }
                 self.kill(from, &dead, Reason::DeliveryLimit, log);
@@ -188,14 +198,14 @@ impl Leader {
 
     /// Answers the questions that are due. By then consumers have got what they could and the rules
     /// have been applied.
-    pub(super) fn answer_due(&mut self, auto_delete: bool, log: &mut Log<'_>) {
+    pub(super) fn answer_due(&mut self, log: &mut Log<'_>) {
         let Some(queue) = &self.queue else { return };
         // A consumer has room and gets the next message as soon as the watermark is committed, so
         // that message must not be counted.
         if !self.rules.standby && queue.has_room() && queue.head().is_some_and(|head| head >= queue.watermark()) {
             return;
         }
-        let goes = self.is_closed() || auto_delete && self.left_unused && queue.counts().consumers == 0;
+        let goes = self.is_closed() || self.usage.auto_delete && self.left_unused && queue.counts().consumers == 0;
         for (from, question) in self.questions.due(goes) {
             self.answer(from, question, log);
         }
@@ -205,10 +215,7 @@ impl Leader {
     fn answer(&mut self, from: Process, question: Question, log: &mut Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
         match question {
-            Question::Get(key) => {
-                self.used = log.clock.now;
-                self.questions.get(key);
-            }
+            Question::Get(key) => self.questions.get(key),
             Question::Purge(request) => {
                 if self.questions.is_purging(from, request) {
                     return;
@@ -219,9 +226,6 @@ impl Leader {
                 self.answer_purges();
             }
             Question::Count(request) => {
-                if request & ONLY_WAITS == 0 {
-                    self.used = log.clock.now;
-                }
                 let counts = queue.counts();
                 let message = ToEntry::Counted { request, ready: counts.ready, consumers: counts.consumers };
                 self.outboxes.to(from).answers.push(message);

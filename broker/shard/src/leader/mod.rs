@@ -2,6 +2,7 @@
 //! messages for entry nodes go out. What commits changes the queue.
 //!
 //! - `messages` handles what entry nodes say, at once or when it is allowed
+//! - `commits` applies committed entries, `delivering` serves consumers and gets, `reads` asks the store
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
 //! - `origins` recognizes publishes that come again over another connection
 //! - `queued_keys` releases deduplication keys when their messages leave
@@ -10,34 +11,42 @@
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
+//! - `notes` and `usage` record decisions for the next leader; `held_publishes` wait for a takeover
+//! - `statistics` reads the sizes of inherited messages and the timestamp of the next one
 //! - `succession` keeps the single active consumer across a change of the leader
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
 mod closing;
+mod commits;
+mod delivering;
 mod demand;
 mod departed;
 mod gate;
+mod held_publishes;
 mod intake;
 mod log;
 mod messages;
 mod moves;
+mod notes;
 mod orders;
 mod origins;
 mod questions;
 mod queued_keys;
+mod reads;
 mod reserving;
 mod retry;
 mod ruling;
 mod schedule;
+mod statistics;
 mod succession;
 mod supply;
 mod tags;
 mod traces;
+mod usage;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -45,36 +54,31 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Options, Queue, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Delivery, ToEntry, ToLeader};
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::queue_state::QueueState;
-use warren_replication::step::Committed;
-use warren_replication::types::{Assignment, Boot, Clock, Epoch, Index, Moment, NodeId, Offset, Process, Session};
+use warren_replication::types::{Assignment, Boot, Clock, Epoch, Index, Moment, NodeId, Process, Session};
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
-use crate::dedup_keys;
-use crate::local_queue::Reader;
 use crate::outbox::Outboxes;
-use crate::seek::Wanted;
-use crate::settings::Settings;
-use crate::step::{CatalogRequest, Discard, Totals, TraceEvent};
+use crate::step::{CatalogRequest, Totals};
 use crate::takeover::{Takeover, Waits};
 use closing::Closed;
 use demand::Demand;
 pub(crate) use departed::Departed;
 use gate::Gate;
+use held_publishes::HeldPublishes;
 use intake::Intake;
 pub(crate) use log::Log;
 use moves::Moves;
 use orders::Orders;
 pub(crate) use origins::{Origins, with_origins};
 use questions::Questions;
-use queued_keys::HeldPublishes;
 use reserving::number;
 use retry::Retries;
+use statistics::Statistics;
 use supply::Supply;
 use tags::Tags;
 use traces::{Traces, only};
+use usage::Usage;
 
 /// The wall clock may be set, so it is read again after this many milliseconds.
 const LOOK_AGAIN: u64 = 60_000;
@@ -100,10 +104,10 @@ pub(crate) struct Leader {
     /// Messages from this offset on became ready in this turn. Waiting consumers get them before
     /// their time to live is checked.
     fresh: u64,
-    /// When the queue was last used, for `x-expires`.
-    used: Moment,
-    /// Whether it has consumers and therefore counts as used.
-    in_use: bool,
+    /// The takeover is complete, and the notes of earlier leaders are applied.
+    has_served: bool,
+    usage: Usage,
+    statistics: Statistics,
     outboxes: Outboxes,
     /// Deliveries that were withdrawn because the lease had run out. They are sent when the node
     /// has a lease again.
@@ -145,7 +149,7 @@ impl Leader {
         inherited: Index,
         next: u64,
     ) -> Self {
-        let mut takeover = Takeover::new(cluster.me, cluster.now, assignment, cluster.settings, inherited, next);
+        let mut takeover = Takeover::new(assignment, cluster, inherited, next);
         for (node, boot) in cluster.boots {
             takeover.registered(*node, *boot);
         }
@@ -165,7 +169,9 @@ impl Leader {
             moves: Moves::default(),
             restored: 0,
             fresh: u64::MAX,
-            used: cluster.now,
+            has_served: false,
+            usage: Usage::default(),
+            statistics: Statistics::default(),
             outboxes: Outboxes::default(),
             held_back: Vec::new(),
             waiting: VecDeque::new(),
@@ -181,7 +187,6 @@ impl Leader {
             reported_activation: 0,
             sites: Vec::new(),
             left_unused: false,
-            in_use: false,
             unused_said: None,
             closed: None,
             totals: Totals::default(),
@@ -232,15 +237,17 @@ impl Leader {
             let millis = due.saturating_sub(clock.wall).min(LOOK_AGAIN);
             clock.now.plus_micros(millis * 1_000)
         });
-        let unused = self.rules.expires.filter(|_| !self.in_use);
-        let unused = unused.map(|expires| self.used.plus_micros(expires.saturating_mul(1_000)));
-        message.into_iter().chain(unused).chain(self.moves.next_retry()).min()
+        let read = self.statistics.missing(queue, &self.supply.bodies).filter(|_| self.rules.kind != Kind::Delayed);
+        [message, self.usage.due(&self.rules), self.moves.next_retry(), read.map(|(_, at)| at)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether anything here depends on time passing.
     pub(crate) fn wants_ticks(&self) -> bool {
         let Some(queue) = &self.queue else { return true };
-        !queue.is_open()
+        !self.has_served
             || !self.held_back.is_empty()
             || !self.waiting.is_empty()
             || !self.departed.is_empty()
@@ -316,158 +323,6 @@ impl Leader {
         self.questions.sealed(last);
     }
 
-    /// An entry is committed.
-    pub(crate) fn committed(
-        &mut self,
-        committed: Committed,
-        queue_state: &QueueState,
-        budget: &mut Budget,
-        cluster: &ClusterView<'_>,
-    ) {
-        let Committed {
-            index,
-            expiring,
-            first_offset,
-            weights,
-            entry,
-            confirmed,
-            refused,
-            settled,
-            returned,
-            ignored,
-            reserved,
-            reclaimed,
-            watermark,
-            ..
-        } = committed;
-        let published_before = self.totals.published;
-        for (session, ranges) in confirmed {
-            self.totals.published += ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
-            self.outboxes.to(session.process).confirm(session, ranges);
-        }
-        if dedup_keys::asks(&self.rules) {
-            // Duplicates are confirmed without an offset. Refused messages that move on have one.
-            let (doomed, end) = (queue_state.doomed(), first_offset.0 + weights.len() as u64);
-            let refused = if refused.is_empty() { 0 } else { doomed.len_below(end) - doomed.len_below(first_offset.0) };
-            let answered = self.totals.published - published_before + refused;
-            self.totals.discard(Discard::Duplicate, answered.saturating_sub(weights.len() as u64));
-        }
-        for (session, ranges) in refused {
-            self.outboxes.to(session.process).refuse(session, ranges);
-        }
-        self.gate.committed(queue_state.next_offset().0);
-        self.questions.committed(index);
-        let Some(queue) = &mut self.queue else {
-            if index >= self.takeover.inherited || mutation::on(Mutation::ServeBeforeInherited) {
-                self.inherit(queue_state, cluster);
-            }
-            return;
-        };
-        if !weights.is_empty() {
-            if let Some(entry) = &entry {
-                self.traces.kept(entry, &self.assignment);
-                self.supply.bodies.committed(entry, first_offset.0, queue, budget, cluster.settings);
-            }
-            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref());
-            self.fresh = self.fresh.min(first_offset.0);
-        }
-        queue.set_watermark(watermark.0);
-        self.totals.settled += settled.iter().map(|range| range.end - range.start).sum::<u64>();
-        let mut last: Option<(Process, Vec<Offset>)> = None;
-        let moving = !self.moves.is_idle();
-        for offset in settled.into_iter().flatten().map(Offset) {
-            if moving {
-                self.moves.over(offset.0);
-            }
-            self.intake.settled(offset.0);
-            self.retries.settled(offset.0);
-            match queue.settled(offset.0) {
-                Some(key) => {
-                    // Runs of one holder cost one look-up.
-                    match &mut last {
-                        Some((process, offsets)) if *process == key.process => offsets.push(offset),
-                        _ => {
-                            if let Some((process, mut offsets)) = last.replace((key.process, vec![offset])) {
-                                self.outboxes.to(process).settled.append(&mut offsets);
-                            }
-                        }
-                    }
-                }
-                None => {
-                    self.supply.bodies.forget(offset.0, budget);
-                    self.questions.settled(offset.0);
-                }
-            }
-            if !self.askers.is_empty() {
-                for process in self.askers.remove(&offset.0).unwrap_or_default() {
-                    self.outboxes.to(process).settled.push(offset);
-                }
-            }
-        }
-        if let Some((process, mut offsets)) = last {
-            self.outboxes.to(process).settled.append(&mut offsets);
-        }
-        for (offset, count) in returned {
-            self.traces.all([only(offset)], &TraceEvent::Returned);
-            if let Some(key) = queue.returned(offset.0) {
-                self.outboxes.to(key.process).returned.push(offset);
-            }
-            self.retries.returned(queue, &self.rules, (offset, count), cluster.wall.max(queue_state.time()));
-            if self.rules.max_returns_in_place.is_some_and(|max| count > max) {
-                queue.move_to_back(offset.0);
-            }
-        }
-        for offset in reserved.into_iter().flat_map(|(_, offsets)| offsets) {
-            queue.reserved(offset);
-        }
-        reclaimed.into_iter().for_each(|offset| queue.reclaimed(offset));
-        for range in ignored {
-            self.tell_askers(range);
-        }
-        self.answer_purges();
-    }
-
-    /// These messages are gone, so everyone who asked to settle them is told. The range may hold
-    /// offsets that never existed.
-    fn tell_askers(&mut self, range: Range<u64>) {
-        let mut asked: Vec<u64> = if range.end - range.start <= self.askers.len() as u64 {
-            range.collect()
-        } else {
-            self.askers.keys().copied().filter(|offset| range.contains(offset)).collect()
-        };
-        asked.sort_unstable();
-        for offset in asked {
-            for process in self.askers.remove(&offset).unwrap_or_default() {
-                self.outboxes.to(process).settled.push(Offset(offset));
-            }
-        }
-    }
-
-    /// The inherited log is committed. The queue is built from its state and stays shut until all
-    /// nodes have claimed.
-    fn inherit(&mut self, queue_state: &QueueState, cluster: &ClusterView<'_>) {
-        let maybe_delivered = queue_state.watermark().0.min(self.takeover.next_offset);
-        let next = queue_state.next_offset().0;
-        let known = self.intake.inherit(queue_state);
-        let mut queue = Queue::new(cluster.settings.window, known, next, maybe_delivered);
-        queue.adopt(&self.rules);
-        queue.number_consumers_from(self.epoch.0 << 32);
-        queue.may_have_delivered(self.restored);
-        queue.set_watermark(queue_state.watermark().0);
-        let reserved = queue_state.reserved().iter();
-        for (offset, site) in reserved.filter(|_| !mutation::on(Mutation::ForgetReserved)) {
-            queue.inherit_reserved(offset, number(&mut self.sites, site));
-        }
-        self.supply.inherit(&queue);
-        self.queue = Some(queue);
-    }
-
-    fn answer_purges(&mut self) {
-        while let Some((from, message)) = self.questions.purged() {
-            self.outboxes.to(from).answers.push(message);
-        }
-    }
-
     /// Publishes that had been received before (§4.8).
     pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<(u64, u64)>, refused: Vec<(u64, u64)>) {
         let outbox = self.outboxes.to(session.process);
@@ -489,27 +344,33 @@ impl Leader {
         cluster: &ClusterView<'_>,
         auto_delete: bool,
     ) -> Option<CatalogRequest> {
+        self.usage.auto_delete = auto_delete;
         self.departed.end_sessions(log, cluster);
         self.origins.end_silent(log, cluster.settings);
         self.supply.settle_bodiless(log);
         self.resume_publishes(log, cluster);
+        self.work_off(log, cluster);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {
             queue.open();
+            self.work_off(log, cluster);
         }
-        self.work_off(log, cluster);
         if self.waits(cluster).is_some() {
             return None;
         }
+        if !std::mem::replace(&mut self.has_served, true) {
+            self.restore_notes(log);
+            // The last consumer may have left during the takeover, or with the old leader's node.
+            self.left_unused |= self.usage.had_consumer();
+        }
         if let Some(queue) = &mut self.queue {
-            let limit = self.rules.delivery_limit;
-            let (left, dead) = self.departed.give_back(queue, limit, log, cluster);
+            let (left, dead) = self.departed.give_back(queue, &self.rules, log, cluster);
             self.left_unused |= left;
             self.bury(dead, Reason::DeliveryLimit, log);
         }
         if self.rules.standby {
             // The active site alone decides what becomes of messages.
-            self.answer_due(auto_delete, log);
+            self.answer_due(log);
             return None;
         }
         self.report_active();
@@ -523,117 +384,24 @@ impl Leader {
             self.supply.raise_watermark(queue, log, cluster.settings);
         }
         self.serve_gets(log, budget);
-        self.deliver(log, budget);
+        if !self.awaits_returns(cluster) {
+            self.deliver(log, budget);
+        }
         self.reserve(log, cluster);
         self.deliver_to_sites(log, budget);
         self.fresh = u64::MAX;
         self.expire(self.fresh, log, cluster);
         self.shorten(log);
+        self.resume_publishes(log, cluster);
         self.report_waiting(log, cluster);
-        self.answer_due(auto_delete, log);
+        self.answer_due(log);
         self.serve_gets(log, budget);
         self.report_demand();
         self.follow_orders(log, cluster);
         self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
-        self.request(cluster.now, auto_delete)
-    }
-
-    fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget) {
-        let Some(queue) = &mut self.queue else { return };
-        let delayed = self.rules.kind == Kind::Delayed;
-        while let Some(key) = self.questions.first_get() {
-            let message = match if delayed { None } else { self.supply.next(queue, budget) } {
-                Some((offset, message)) => {
-                    let count = log.queue_state().count(offset);
-                    let Some(got) = queue.get(key, weight(&message), count) else { return };
-                    let redelivered = got.redelivered;
-                    self.traces.delivered(offset, &message, TraceEvent::Delivered { to: key, redelivered });
-                    self.totals.delivered += 1;
-                    self.totals.got += 1;
-                    self.totals.redelivered += u64::from(redelivered);
-                    let delivery = Delivery { consumer: key, offset, count, redelivered, reservation: None, message };
-                    ToEntry::Got { delivery, ready: queue.counts().ready }
-                }
-                // There is a message, but it lies above the watermark or its body is still being
-                // read.
-                None if !delayed && queue.first_ready().is_some() => return,
-                None => {
-                    self.totals.got_nothing += 1;
-                    ToEntry::Empty { key, ready: 0 }
-                }
-            };
-            self.questions.got();
-            self.outboxes.to(key.process).answers.push(message);
-        }
-    }
-
-    fn deliver(&mut self, log: &Log<'_>, budget: &mut Budget) {
-        let Some(queue) = &mut self.queue else { return };
-        let floor = log.queue_state().live().first().map_or(log.queue_state().next_offset(), Offset);
-        // Delayed messages are not delivered from here: they move to other queues.
-        while queue.has_room() && self.rules.kind != Kind::Delayed {
-            let Some((offset, message)) = self.supply.next(queue, budget) else { return };
-            let count = log.queue_state().count(offset);
-            let Some(given) = queue.deliver(weight(&message), count) else { return };
-            let redelivered = given.redelivered && !mutation::on(Mutation::SayAgainAsNew);
-            self.traces.delivered(offset, &message, TraceEvent::Delivered { to: given.key, redelivered });
-            self.totals.delivered += 1;
-            self.totals.delivered_no_ack += u64::from(given.no_ack);
-            self.totals.redelivered += u64::from(redelivered);
-            let delivery = Delivery { consumer: given.key, offset, count, redelivered, reservation: None, message };
-            let outbox = self.outboxes.to(given.key.process);
-            outbox.deliveries.push(delivery);
-            outbox.floor = floor;
-        }
-    }
-
-    /// The part of the log that this reader needs next, if any.
-    pub(crate) fn wanted(&mut self, reader: Reader, settings: &Settings) -> Option<Wanted> {
-        let queue = self.queue.as_ref()?;
-        match reader {
-            Reader::Intake => self.intake.wanted(),
-            Reader::Bodies if self.rules.kind != Kind::Delayed => self.supply.bodies.wanted(queue, settings),
-            Reader::Moves => self.moves.wanted(settings),
-            _ => None,
-        }
-    }
-
-    /// The read was started under this request number.
-    pub(crate) fn asked(&mut self, reader: Reader, request: u64, wanted: Wanted) {
-        match reader {
-            Reader::Intake => self.intake.seek.asked(request, wanted),
-            Reader::Moves => self.moves.seek.asked(request, wanted),
-            _ => self.supply.bodies.seek.asked(request, wanted),
-        }
-    }
-
-    /// Entries that a reader asked for.
-    pub(crate) fn read(
-        &mut self,
-        (reader, request): (Reader, u64),
-        entries: &[Bytes],
-        queue_state: &QueueState,
-        budget: &mut Budget,
-        settings: &Settings,
-    ) {
-        let Some(queue) = &mut self.queue else { return };
-        self.supply.look_for_bodiless(entries, queue_state);
-        match reader {
-            Reader::Intake => self.intake.read(request, entries, queue),
-            Reader::Moves => self.moves.read(request, entries, queue_state, settings),
-            _ => self.supply.bodies.read(request, entries, queue, budget, settings),
-        }
-    }
-
-    /// The sample of inherited messages was read.
-    pub(crate) fn weigh(&mut self, sample: &[Bytes]) {
-        if let Some(queue) = &mut self.queue
-            && let Some(typical) = supply::typical_weight(queue, sample)
-        {
-            queue.weighed(typical);
-            self.supply.note_head(queue, sample);
-        }
+        self.note_usage(log);
+        self.request(cluster.now)
     }
 
     /// Keeps a message that must not be sent without a lease.

@@ -86,14 +86,16 @@ impl Moves {
         self.backlogs.arrived(offset).then_some(reason)
     }
 
-    /// The mover could not complete a transfer.
-    pub(crate) fn defer(&mut self, deferral: Deferral) {
+    /// The mover could not complete a transfer. Returns the transfer's reason if it will be retried.
+    pub(super) fn defer(&mut self, deferral: Deferral) -> Option<Reason> {
         let offset = deferral.offset.0;
-        match self.take_back(offset) {
-            Some(Moving { reason, then: None, .. }) => self.backlogs.defer(deferral, reason),
-            // A message that is leaving is no longer reported as waiting.
-            _ => self.backlogs.forget(offset),
+        // A message that is leaving is no longer reported as waiting.
+        let reason = self.take_back(offset).filter(|moving| moving.then.is_none()).map(|moving| moving.reason);
+        match reason {
+            Some(reason) => self.backlogs.defer(deferral, reason),
+            None => self.backlogs.forget(offset),
         }
+        reason
     }
 
     /// Frees the message's place in the window.
@@ -134,7 +136,12 @@ impl Moves {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.values().all(RangeSet::is_empty) && self.moving.is_empty() && self.deferred() == 0
+        !self.is_in_transit() && self.deferred() == 0
+    }
+
+    /// Whether the mover has any message, or is about to get one.
+    pub(super) fn is_in_transit(&self) -> bool {
+        !self.moving.is_empty() || !self.waiting.values().all(RangeSet::is_empty)
     }
 
     fn first(&self) -> Option<(u64, Reason)> {

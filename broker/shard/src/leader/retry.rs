@@ -2,8 +2,7 @@
 //! (`x-delayed-retry-…`). What returns without the client's word, such as the messages of a closed
 //! channel, does not rest.
 //!
-//! The leader alone knows when the rest is over. A new leader delivers at once, as the message is
-//! late already.
+//! A new leader learns of the pauses from `notes`.
 
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Applies the queue's rules. Messages that expire, exceed a limit, are rejected or are returned
 //! too often are moved to an exchange or dropped. Each of these decisions is the leader's, and
-//! becomes final by a record in the log (§4.7). Also finds unused queues that have expired.
+//! becomes final by a record in the log (§4.7).
 //!
 //! A message of which its publisher wants to hear goes to the mover whatever becomes of it, and is
 //! settled when the notice has arrived.
@@ -13,7 +13,7 @@ use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Moment, Offset, Process};
+use warren_replication::types::{Offset, Process};
 
 use super::{Leader, Log, only};
 use crate::cluster_view::ClusterView;
@@ -40,7 +40,10 @@ impl Leader {
         }
         if self.rules.standby {
             // Clients could not use the queue, and those that had it were sent away.
-            (self.used, self.left_unused) = (log.clock.now, false);
+            self.usage.reset(log.clock.now);
+            self.left_unused = false;
+        } else if self.rules.expires != rules.expires {
+            self.usage.touch(log.clock.now);
         }
         self.rules = Arc::clone(rules);
         self.traces.turn_on(rules.traced);
@@ -152,6 +155,10 @@ impl Leader {
             return;
         }
         let Some(queue) = &mut self.queue else { return };
+        // A consumer that has room is waiting only for the next body or for the watermark.
+        if queue.has_room() {
+            return;
+        }
         let excess = queue.take_excess(&self.rules);
         self.bury(excess, Reason::MaxLength, log);
     }
@@ -179,11 +186,5 @@ impl Leader {
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
             log.propose(Proposal::Settle { offsets, reason });
         }
-    }
-
-    /// Whether the queue has been unused for as long as `x-expires` allows.
-    pub(super) fn is_forgotten(&self, now: Moment) -> bool {
-        let expires = self.rules.expires;
-        expires.is_some_and(|expires| now.micros_since(self.used) >= expires.saturating_mul(1_000))
     }
 }

@@ -3,14 +3,18 @@
 //! (§6.8). Nothing of it is in the log.
 
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Standing, ToEntry};
+use warren_replication::mutation::{self, Mutation};
 
 use super::Leader;
+use crate::cluster_view::ClusterView;
 
 impl Leader {
     /// Restores the standing of a consumer that was just attached, and reports the result.
     pub(super) fn note_standing(&mut self, spec: &ConsumerSpec) {
         let Some(queue) = self.queue.as_mut().filter(|_| self.rules.single_active) else { return };
-        queue.restore_standing(&spec.key, (spec.standing.attached, spec.standing.activated));
+        if !mutation::on(Mutation::ForgetStanding) {
+            queue.restore_standing(&spec.key, (spec.standing.attached, spec.standing.activated));
+        }
         self.report_standing(spec.key);
     }
 
@@ -24,6 +28,14 @@ impl Leader {
         {
             self.report_standing(key);
         }
+    }
+
+    /// Whether the single active consumer has to wait for messages that are being returned, such as those
+    /// of its predecessor. Newer messages would overtake them otherwise.
+    pub(super) fn awaits_returns(&self, cluster: &ClusterView<'_>) -> bool {
+        self.rules.single_active
+            && (self.queue.as_ref().is_some_and(|queue| queue.is_any_returning())
+                || self.departed.is_returning(cluster))
     }
 
     fn report_standing(&mut self, consumer: ConsumerKey) {

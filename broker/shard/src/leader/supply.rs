@@ -1,11 +1,10 @@
-//! What deliveries need: the bodies of the next messages, the watermark below which messages may be
-//! delivered, and an estimate of the size of inherited messages.
+//! What deliveries need: the bodies of the next messages, and the watermark below which messages may
+//! be delivered.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::{Message, SettleReason};
@@ -24,10 +23,6 @@ pub(crate) struct Supply {
     pub(crate) bodies: Bodies,
     /// The highest watermark proposed so far.
     watermark: u64,
-    /// Where to read a sample of the inherited messages, whose sizes are not known.
-    unweighed: Option<Offset>,
-    /// The first inherited message and its property `timestamp`.
-    head: Option<(u64, u64)>,
     /// Live messages whose bodies are missing from the log.
     bodiless: Vec<Range<u64>>,
 }
@@ -36,7 +31,6 @@ impl Supply {
     /// Starts with the inherited queue.
     pub(super) fn inherit(&mut self, queue: &Queue<ConsumerKey>) {
         self.watermark = queue.watermark();
-        self.unweighed = queue.first_ready().map(Offset);
     }
 
     /// Messages at or above the watermark are never delivered, so it is set well ahead of the next
@@ -80,46 +74,4 @@ impl Supply {
         }
         message.map(|message| (Offset(offset), message))
     }
-
-    /// Where to read the sample of inherited messages. Returned only once.
-    pub(crate) fn unweighed(&mut self) -> Option<Offset> {
-        self.unweighed.take()
-    }
-
-    /// Notes the timestamp of the queue's first message, if it is in the sample.
-    pub(super) fn note_head(&mut self, queue: &Queue<ConsumerKey>, sample: &[Bytes]) {
-        let mut messages = sample.iter().filter_map(|entry| record::messages(entry).ok()).flatten();
-        let head = messages.find(|(offset, _)| Some(offset.0) == queue.head());
-        self.head = head.and_then(|(offset, message)| Some((offset.0, timestamp(&message)?)));
-    }
-
-    /// The property `timestamp` of the message that is delivered next. The disk is not read for it.
-    pub(crate) fn head_timestamp(&self, queue: &Queue<ConsumerKey>) -> Option<u64> {
-        let offset = queue.head()?;
-        match self.head {
-            Some((noted, timestamp)) if noted == offset => Some(timestamp),
-            _ => timestamp(&self.bodies.get(offset)?),
-        }
-    }
-}
-
-fn timestamp(message: &Message) -> Option<u64> {
-    Properties::parse(&message.properties).ok()?.timestamp()
-}
-
-/// The average size of a message in the sample, which begins at the first message of the queue or a
-/// little before it. Messages that have left the queue count only if there are no others.
-pub(super) fn typical_weight(queue: &Queue<ConsumerKey>, sample: &[Bytes]) -> Option<u32> {
-    let (mut here, mut gone) = ((0, 0), (0, 0));
-    for entry in sample {
-        let Ok(sampled) = record::messages(entry) else { break };
-        for (offset, message) in sampled {
-            let (bytes, messages) = if queue.contains(offset.0) { &mut here } else { &mut gone };
-            *bytes += message.weight() as u64;
-            *messages += 1;
-        }
-    }
-    let (bytes, messages): (u64, u64) = if here.1 > 0 { here } else { gone };
-    let typical = bytes.checked_div(messages)?;
-    Some(u32::try_from(typical).unwrap_or(u32::MAX))
 }

@@ -484,9 +484,12 @@ impl LocalQueue {
     }
 
     /// The mover could not complete these transfers.
-    pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>) {
-        if let Some(leader) = self.leader_mut().filter(|leader| leader.epoch == epoch) {
-            deferrals.into_iter().for_each(|deferral| leader.moves.defer(deferral));
+    pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>, turn: &mut Turn<'_>) {
+        if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
+            && leader.epoch == epoch
+        {
+            let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
+            leader.deferred(deferrals, &mut log);
         }
     }
 

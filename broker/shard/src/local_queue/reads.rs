@@ -23,8 +23,8 @@ pub(crate) enum Reader {
     Moves,
     /// Readers of a stream.
     Readers,
-    /// A sample, to estimate the size of messages.
-    Sample,
+    /// The sizes of inherited messages, or the timestamp of the next one.
+    Statistics,
 }
 
 /// A read under way.
@@ -42,7 +42,7 @@ pub(crate) struct Asked {
 pub(crate) struct Reads {
     next: u64,
     waiting: rustc_hash::FxHashMap<u64, Asked>,
-    /// Reads by which replicas go through their own logs: the one under way, and those that wait
+    /// Background reads, for compaction and statistics: the one under way, and those that wait
     /// for it. There is one at a time for the whole shard, to save memory.
     going_over: Option<u64>,
     behind: VecDeque<ReadRequest>,
@@ -53,7 +53,7 @@ impl Reads {
         self.waiting.remove(&request)
     }
 
-    /// A replica's read of its own log. Returned if it may start now; otherwise it waits for the
+    /// A background read. Returned if it may start now; otherwise it waits for the
     /// one under way.
     pub(super) fn in_turn(&mut self, read: ReadRequest) -> Option<ReadRequest> {
         if self.going_over.is_some() {
@@ -100,20 +100,14 @@ impl LocalQueue {
         }
         match reader {
             Reader::Replica(_) => {}
-            Reader::Intake | Reader::Bodies | Reader::Moves => {
+            Reader::Intake | Reader::Bodies | Reader::Moves | Reader::Statistics => {
                 if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
-                    let (queue_state, settings) = (copy.replica.queue_state(), turn.cluster.settings);
-                    leader.read((reader, request), &entries, queue_state, turn.budget, settings);
+                    leader.read((reader, request), &entries, &copy.replica, turn.budget, turn.cluster.settings);
                 }
             }
             Reader::Readers => {
                 if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
                     stream.fetched(request, &entries, &copy.replica, turn.budget, turn.cluster.settings);
-                }
-            }
-            Reader::Sample => {
-                if let Some(Leading::Queue(leader)) = &mut self.leading {
-                    leader.weigh(&entries);
                 }
             }
         }
@@ -131,19 +125,20 @@ impl LocalQueue {
         }
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let of = (self.queue, copy.life);
-        if let Some(offset) = leader.supply.unweighed() {
-            let (first, max_bytes) = (copy.replica.locate(offset), turn.cluster.settings.sample_bytes);
-            turn.effects.reads.push(turn.reads.ask(of, Reader::Sample, first, max_bytes));
-        }
-        for reader in [Reader::Intake, Reader::Bodies, Reader::Moves] {
-            let Some(wanted) = leader.wanted(reader, turn.cluster.settings) else { continue };
+        let settings = turn.cluster.settings;
+        for reader in [Reader::Intake, Reader::Bodies, Reader::Moves, Reader::Statistics] {
+            let Some(wanted) = leader.wanted(reader, &turn.cluster) else { continue };
             let first = match wanted {
                 Wanted::Offset(offset) => copy.replica.locate(Offset(offset)),
                 Wanted::Index(index, _) => index,
             };
-            let read = turn.reads.ask(of, reader, first, turn.cluster.settings.read_bytes);
+            let is_statistics = matches!(reader, Reader::Statistics);
+            let is_sample = is_statistics && leader.queue().is_some_and(|queue| !queue.unweighed().is_empty());
+            let max_bytes = if is_sample { settings.sample_bytes } else { settings.read_bytes };
+            let read = turn.reads.ask(of, reader, first, max_bytes);
             leader.asked(reader, read.request, wanted);
-            turn.effects.reads.push(read);
+            // After a failover of many queues, their statistics must not delay their deliveries.
+            turn.effects.reads.extend(if is_statistics { turn.reads.in_turn(read) } else { Some(read) });
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::keys::Key;
 use crate::message::SettleReason;
+use crate::notes::Note;
 use crate::reserved::{put_site, site};
 use crate::types::{Offset, Process, RemoteQueue, Session};
 
@@ -103,6 +104,8 @@ pub enum Record {
         /// Whether the leader may lack entries committed before (§6.3).
         unclean: bool,
     },
+    /// A decision for the next leader. Releases before storage format 3 cannot read it.
+    Note(Note),
 }
 
 const PUBLISH: u8 = 1;
@@ -117,6 +120,7 @@ const KEYS: u8 = 9;
 const UNCLEAN_START: u8 = 10;
 const RESERVE: u8 = 11;
 const RECLAIM: u8 = 12;
+const NOTE: u8 = 13;
 
 impl Record {
     pub(super) fn encode(&self, out: &mut BytesMut) {
@@ -194,6 +198,10 @@ impl Record {
                 out.put_u8(if *unclean { UNCLEAN_START } else { EPOCH_START });
                 out.put_process(*leader);
             }
+            Self::Note(note) => {
+                out.put_u8(NOTE);
+                note.encode(out);
+            }
         }
     }
 
@@ -243,6 +251,7 @@ impl Record {
             },
             EPOCH_START => Self::EpochStart { leader: from.process()?, unclean: false },
             UNCLEAN_START => Self::EpochStart { leader: from.process()?, unclean: true },
+            NOTE => Self::Note(Note::decode(from)?),
             _ => return Err(Malformed("unknown record")),
         })
     }

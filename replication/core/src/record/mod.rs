@@ -42,7 +42,7 @@ const KIND: usize = 4;
 const FIXED: usize = 46;
 /// The position of the records' length.
 const LENGTH: Range<usize> = 33..37;
-/// The mark for entries in which any message has an expiration of its own.
+/// The mark for entries in which any message is special ([`Message::is_special`]).
 const EXPIRING: u8 = 1;
 const LENGTHS: usize = 10;
 
@@ -78,7 +78,7 @@ pub struct Entry {
     pub time: u64,
     /// How many messages it holds.
     pub messages: u32,
-    /// Whether any of them has an expiration of its own or the broker's mark.
+    /// Whether any of them is special ([`crate::message::Message::is_special`]).
     pub expiring: bool,
     /// The records, in order.
     pub records: Vec<Record>,

@@ -1,0 +1,172 @@
+//! Applies committed entries to the queue, and tells the entry nodes that wait for them.
+
+use std::ops::Range;
+
+use warren_queue::Queue;
+use warren_replication::mutation::{self, Mutation};
+use warren_replication::notes::Notes;
+use warren_replication::queue_state::QueueState;
+use warren_replication::step::Committed;
+use warren_replication::types::{Offset, Process};
+
+use super::{Leader, number, only};
+use crate::bodies::Budget;
+use crate::cluster_view::ClusterView;
+use crate::dedup_keys;
+use crate::step::{Discard, TraceEvent};
+
+impl Leader {
+    /// An entry is committed.
+    pub(crate) fn committed(
+        &mut self,
+        committed: Committed,
+        queue_state: &QueueState,
+        budget: &mut Budget,
+        cluster: &ClusterView<'_>,
+    ) {
+        let Committed {
+            index,
+            expiring,
+            first_offset,
+            weights,
+            entry,
+            confirmed,
+            refused,
+            settled,
+            returned,
+            ignored,
+            reserved,
+            reclaimed,
+            watermark,
+            ..
+        } = committed;
+        let published_before = self.totals.published;
+        for (session, ranges) in confirmed {
+            self.totals.published += ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
+            self.outboxes.to(session.process).confirm(session, ranges);
+        }
+        if dedup_keys::asks(&self.rules) {
+            // Duplicates are confirmed without an offset. Refused messages that move on have one.
+            let (doomed, end) = (queue_state.doomed(), first_offset.0 + weights.len() as u64);
+            let refused = if refused.is_empty() { 0 } else { doomed.len_below(end) - doomed.len_below(first_offset.0) };
+            let answered = self.totals.published - published_before + refused;
+            self.totals.discard(Discard::Duplicate, answered.saturating_sub(weights.len() as u64));
+        }
+        for (session, ranges) in refused {
+            self.outboxes.to(session.process).refuse(session, ranges);
+        }
+        self.gate.committed(queue_state.next_offset().0);
+        self.questions.committed(index);
+        let Some(queue) = &mut self.queue else {
+            if index >= self.takeover.inherited || mutation::on(Mutation::ServeBeforeInherited) {
+                self.inherit(queue_state, cluster);
+            }
+            return;
+        };
+        if !weights.is_empty() {
+            if let Some(entry) = &entry {
+                self.traces.kept(entry, &self.assignment);
+                self.supply.bodies.committed(entry, first_offset.0, queue, budget, cluster.settings);
+            }
+            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref());
+            self.fresh = self.fresh.min(first_offset.0);
+        }
+        queue.set_watermark(watermark.0);
+        self.totals.settled += settled.iter().map(|range| range.end - range.start).sum::<u64>();
+        let mut last: Option<(Process, Vec<Offset>)> = None;
+        let moving = !self.moves.is_idle();
+        for offset in settled.into_iter().flatten().map(Offset) {
+            if moving {
+                self.moves.over(offset.0);
+            }
+            self.intake.settled(offset.0);
+            self.retries.settled(offset.0);
+            match queue.settled(offset.0) {
+                Some(key) => {
+                    // Runs of one holder cost one look-up.
+                    match &mut last {
+                        Some((process, offsets)) if *process == key.process => offsets.push(offset),
+                        _ => {
+                            if let Some((process, mut offsets)) = last.replace((key.process, vec![offset])) {
+                                self.outboxes.to(process).settled.append(&mut offsets);
+                            }
+                        }
+                    }
+                }
+                None => {
+                    self.supply.bodies.forget(offset.0, budget);
+                    self.questions.settled(offset.0);
+                }
+            }
+            if !self.askers.is_empty() {
+                for process in self.askers.remove(&offset.0).unwrap_or_default() {
+                    self.outboxes.to(process).settled.push(offset);
+                }
+            }
+        }
+        if let Some((process, mut offsets)) = last {
+            self.outboxes.to(process).settled.append(&mut offsets);
+        }
+        for (offset, count) in returned {
+            self.traces.all([only(offset)], &TraceEvent::Returned);
+            if let Some(key) = queue.returned(offset.0) {
+                self.outboxes.to(key.process).returned.push(offset);
+            }
+            self.retries.returned(queue, &self.rules, (offset, count), cluster.wall.max(queue_state.time()));
+            if self.rules.max_returns_in_place.is_some_and(|max| count > max) {
+                queue.move_to_back(offset.0);
+            }
+        }
+        for offset in reserved.into_iter().flat_map(|(_, offsets)| offsets) {
+            queue.reserved(offset);
+        }
+        reclaimed.into_iter().for_each(|offset| queue.reclaimed(offset));
+        for range in ignored {
+            self.tell_askers(range);
+        }
+        self.answer_purges();
+    }
+
+    /// These messages are gone, so everyone who asked to settle them is told. The range may hold
+    /// offsets that never existed.
+    fn tell_askers(&mut self, range: Range<u64>) {
+        let mut asked: Vec<u64> = if range.end - range.start <= self.askers.len() as u64 {
+            range.collect()
+        } else {
+            self.askers.keys().copied().filter(|offset| range.contains(offset)).collect()
+        };
+        asked.sort_unstable();
+        for offset in asked {
+            for process in self.askers.remove(&offset).unwrap_or_default() {
+                self.outboxes.to(process).settled.push(Offset(offset));
+            }
+        }
+    }
+
+    /// The inherited log is committed. The queue is built from its state and stays shut until all
+    /// nodes have claimed.
+    fn inherit(&mut self, queue_state: &QueueState, cluster: &ClusterView<'_>) {
+        let maybe_delivered = queue_state.watermark().0.min(self.takeover.next_offset);
+        let next = queue_state.next_offset().0;
+        let known = self.intake.inherit(queue_state);
+        let mut queue = Queue::new(cluster.settings.window, known, next, maybe_delivered);
+        queue.adopt(&self.rules);
+        queue.number_consumers_from(self.epoch.0 << 32);
+        queue.may_have_delivered(self.restored);
+        queue.set_watermark(queue_state.watermark().0);
+        let reserved = queue_state.reserved().iter();
+        for (offset, site) in reserved.filter(|_| !mutation::on(Mutation::ForgetReserved)) {
+            queue.inherit_reserved(offset, number(&mut self.sites, site));
+        }
+        self.supply.inherit(&queue);
+        let noted = queue_state.notes().map(Notes::usage).unwrap_or_default();
+        self.usage.inherit(noted, self.takeover.is_continuous, &self.rules, cluster.clock());
+        self.queue = Some(queue);
+    }
+
+    pub(super) fn answer_purges(&mut self) {
+        while let Some((from, message)) = self.questions.purged() {
+            self.outboxes.to(from).answers.push(message);
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Notes (§3): decisions of a leader that its successor has to keep to, although they do not change
+//! which messages are live. The core only stores them. A note about a message ends when the message
+//! is settled.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{Malformed, Reader, Writer};
+use crate::ranges::{self, RangeSet};
+
+/// One decision.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Note {
+    /// Each of these offsets is not delivered before the time given with it (milliseconds since
+    /// 1970). The message's next return ends the note.
+    Paused(Vec<(u64, u64)>),
+    /// These offsets go to the back of the queue, in this order. A message's next return ends the note.
+    MovedBack(Vec<u64>),
+    /// These messages are hidden from consumers for good, and wait for another queue to take them.
+    Leaving {
+        /// The leader's code for the reason.
+        reason: u8,
+        /// Their offsets.
+        offsets: RangeSet,
+    },
+    /// Replaces the previous usage.
+    Usage(Usage),
+}
+
+/// How a queue that deletes itself has been used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Usage {
+    /// An auto-delete queue has had a consumer.
+    pub had_consumer: bool,
+    /// Set while a queue that expires is unused.
+    pub idle: Option<Idle>,
+}
+
+/// The time for which a queue has been unused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Idle {
+    /// Its last use, in milliseconds since 1970.
+    pub since: u64,
+    /// The `x-expires` in force, in milliseconds. Another value restarts the time.
+    pub expires: u64,
+}
+
+/// The notes in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Notes {
+    paused: BTreeMap<u64, u64>,
+    /// By offset: the queue's next offset at the time of the move, and the number of the move.
+    moved_back: BTreeMap<u64, (u64, u64)>,
+    /// Restarts when `moved_back` is empty, so that a replica that joins later counts alike.
+    moves: u64,
+    leaving: BTreeMap<u8, RangeSet>,
+    usage: Usage,
+}
+
+const PAUSED: u8 = 1;
+const MOVED_BACK: u8 = 2;
+const LEAVING: u8 = 3;
+const USAGE: u8 = 4;
+
+impl Note {
+    /// Its approximate encoded size in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        16 * match self {
+            Self::Paused(pauses) => pauses.len(),
+            Self::MovedBack(offsets) => offsets.len(),
+            Self::Leaving { offsets, .. } => offsets.iter().count(),
+            Self::Usage(_) => 1,
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        match self {
+            Self::Paused(pauses) => {
+                out.put_u8(PAUSED);
+                put_numbers(out, pauses.iter().map(|(offset, until)| [*offset, *until]));
+            }
+            Self::MovedBack(offsets) => {
+                out.put_u8(MOVED_BACK);
+                put_numbers(out, offsets.iter().map(|offset| [*offset]));
+            }
+            Self::Leaving { reason, offsets } => {
+                out.put_slice(&[LEAVING, *reason]);
+                ranges::encode(offsets, out);
+            }
+            Self::Usage(usage) => {
+                out.put_u8(USAGE);
+                usage.encode(out);
+            }
+        }
+    }
+
+    pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match from.u8()? {
+            PAUSED => Self::Paused(numbers(from, |[offset, until]| (offset, until))?),
+            MOVED_BACK => Self::MovedBack(numbers(from, |[offset]| offset)?),
+            LEAVING => Self::Leaving { reason: from.u8()?, offsets: ranges::decode(from)? },
+            USAGE => Self::Usage(Usage::decode(from)?),
+            _ => return Err(Malformed("unknown note")),
+        })
+    }
+}
+
+impl Usage {
+    fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(u8::from(self.had_consumer));
+        put_numbers(out, self.idle.iter().map(|idle| [idle.since, idle.expires]));
+    }
+
+    fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let had_consumer = from.u8()? != 0;
+        let idle: Vec<Idle> = numbers(from, |[since, expires]| Idle { since, expires })?;
+        Ok(Self { had_consumer, idle: idle.first().copied() })
+    }
+}
+
+impl Notes {
+    /// Paused offsets, each with the end of its pause. That time may have passed.
+    pub fn paused(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.paused.iter().map(|(offset, until)| (*offset, *until))
+    }
+
+    /// The offsets that were moved back, in that order. Each is behind all messages below the
+    /// offset given with it.
+    #[must_use]
+    pub fn moved_back(&self) -> Vec<(u64, u64)> {
+        let mut moved: Vec<_> = self.moved_back.iter().map(|(offset, position)| (*position, *offset)).collect();
+        moved.sort_unstable();
+        moved.into_iter().map(|((next, _), offset)| (offset, next)).collect()
+    }
+
+    /// The messages that are leaving, by the code of their reason.
+    pub fn leaving(&self) -> impl Iterator<Item = (u8, &RangeSet)> {
+        self.leaving.iter().map(|(reason, offsets)| (*reason, offsets))
+    }
+
+    /// The last usage that was noted.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The notes that are about no message.
+    pub(crate) fn without_messages(&self) -> Self {
+        Self { usage: self.usage, ..Self::default() }
+    }
+
+    /// Adds a note, as far as it is about live messages. `next` is the queue's next offset.
+    pub(crate) fn apply(&mut self, note: &Note, live: &RangeSet, next: u64) {
+        match note {
+            Note::Paused(pauses) => self.paused.extend(pauses.iter().copied().filter(|(at, _)| live.contains(*at))),
+            Note::MovedBack(offsets) => {
+                for offset in offsets.iter().filter(|offset| live.contains(**offset)) {
+                    self.moves += 1;
+                    self.moved_back.insert(*offset, (next, self.moves));
+                }
+            }
+            Note::Leaving { reason, offsets } => {
+                for noted in offsets.iter() {
+                    for range in live.iter_from(noted.start).take_while(|range| range.start < noted.end) {
+                        self.leaving.entry(*reason).or_default().insert(range.start..range.end.min(noted.end));
+                    }
+                }
+            }
+            Note::Usage(usage) => self.usage = *usage,
+        }
+    }
+
+    /// Ends the notes on where these messages are in the queue.
+    pub(crate) fn returned(&mut self, offsets: Range<u64>) {
+        self.paused.extract_if(offsets.clone(), |_, _| true).for_each(drop);
+        self.moved_back.extract_if(offsets, |_, _| true).for_each(drop);
+        if self.moved_back.is_empty() {
+            self.moves = 0;
+        }
+    }
+
+    /// Ends all notes on these messages.
+    pub(crate) fn settled(&mut self, offsets: Range<u64>) {
+        self.leaving.retain(|_, leaving| {
+            leaving.remove(offsets.clone());
+            !leaving.is_empty()
+        });
+        self.returned(offsets);
+    }
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        put_numbers(out, self.paused.iter().map(|(offset, until)| [*offset, *until]));
+        put_numbers(out, self.moved_back.iter().map(|(offset, (next, number))| [*offset, *next, *number]));
+        out.put_varint(self.moves);
+        out.put_varint(self.leaving.len() as u64);
+        for (reason, offsets) in &self.leaving {
+            out.put_u8(*reason);
+            ranges::encode(offsets, out);
+        }
+        self.usage.encode(out);
+    }
+
+    pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let paused = numbers(from, |[offset, until]| (offset, until))?;
+        let moved_back = numbers(from, |[offset, next, number]| (offset, (next, number)))?;
+        let moves = from.varint()?;
+        let leaving = (0..from.count(2)?).map(|_| Ok((from.u8()?, ranges::decode(from)?))).collect::<Result<_, _>>()?;
+        Ok(Self { paused, moved_back, moves, leaving, usage: Usage::decode(from)? })
+    }
+}
+
+/// Writes the number of rows, and then each row.
+fn put_numbers<const N: usize>(out: &mut BytesMut, rows: impl ExactSizeIterator<Item = [u64; N]>) {
+    out.put_varint(rows.len() as u64);
+    rows.flatten().for_each(|number| out.put_varint(number));
+}
+
+fn numbers<const N: usize, T, C: FromIterator<T>>(
+    from: &mut Reader<'_>,
+    convert: impl Fn([u64; N]) -> T,
+) -> Result<C, Malformed> {
+    let rows = (0..from.count(N)?).map(|_| {
+        let mut row = [0; N];
+        for number in &mut row {
+            *number = from.varint()?;
+        }
+        Ok(convert(row))
+    });
+    rows.collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const USED: Usage = Usage { had_consumer: true, idle: Some(Idle { since: 1 << 40, expires: 60_000 }) };
+
+    fn set(range: Range<u64>) -> RangeSet {
+        RangeSet::from_iter([range])
+    }
+
+    fn examples() -> [Note; 5] {
+        [
+            Note::Paused(vec![(1, 500), (2, 900), (20, 1)]),
+            Note::MovedBack(vec![4, 3, 21]),
+            Note::Leaving { reason: 2, offsets: set(8..30) },
+            Note::Usage(Usage::default()),
+            Note::Usage(USED),
+        ]
+    }
+
+    fn applied() -> Notes {
+        let mut notes = Notes::default();
+        examples().iter().for_each(|note| notes.apply(note, &set(0..10), 10));
+        notes
+    }
+
+    #[test]
+    fn notes_apply_only_to_live_messages_and_end_with_them() {
+        let mut notes = applied();
+        assert_eq!(notes.paused().collect::<Vec<_>>(), [(1, 500), (2, 900)]);
+        assert_eq!(notes.moved_back(), [(4, 10), (3, 10)]);
+        assert_eq!(notes.leaving().collect::<Vec<_>>(), [(2, &set(8..10))]);
+        notes.returned(2..4);
+        assert_eq!((notes.paused().count(), notes.moved_back()), (1, vec![(4, 10)]));
+        notes.settled(0..10);
+        assert_eq!(notes, Notes { usage: USED, ..Notes::default() });
+    }
+
+    #[test]
+    fn encodings_round_trip_and_a_truncated_one_is_an_error() {
+        for note in examples() {
+            let mut out = BytesMut::new();
+            note.encode(&mut out);
+            assert_eq!(Note::decode(&mut Reader::new(&out)).unwrap(), note);
+            assert!((0..out.len()).all(|end| Note::decode(&mut Reader::new(&out[..end])).is_err()));
+        }
+        let mut out = BytesMut::new();
+        applied().encode(&mut out);
+        assert_eq!(Notes::decode(&mut Reader::new(&out)).unwrap(), applied());
+        assert!((0..out.len()).all(|end| Notes::decode(&mut Reader::new(&out[..end])).is_err()));
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs one program, and records what clients and operators can see after each step.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use warren_queue::Reason;
+use warren_shard::step::QueueStatus;
+
+use super::clients::Seen;
+use super::cluster::Cluster;
+use super::program::{Disturbance, NODE_OF, Operation, Program, STEP, VICTIM, VICTIM_CLIENT};
+
+/// The time of the first operation, and of the observation within each step, in microseconds.
+const FIRST_STEP: u64 = 3_000_000;
+const OBSERVATION: u64 = 58_000_000;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Observation {
+    /// What each client has seen in this step. Answers to publishes come last, as they race with deliveries.
+    clients: Vec<Vec<Seen>>,
+    /// A failover may repeat a dead letter, so only first arrivals count.
+    dead_letters: BTreeSet<(Bytes, Reason)>,
+    /// `None` if the queue no longer exists.
+    statistics: Option<Statistics>,
+}
+
+/// The queue's gauges. Its counters are not compared, as each leader starts them at 0.
+#[derive(Debug, PartialEq, Eq)]
+struct Statistics {
+    state: &'static str,
+    ready: u64,
+    unacked: u64,
+    deferred: u64,
+    bytes: u64,
+    consumers: u32,
+    sole_consumer: Option<String>,
+    head_timestamp: Option<u64>,
+}
+
+impl From<QueueStatus> for Statistics {
+    fn from(status: QueueStatus) -> Self {
+        let QueueStatus { state: (state, _), ready, unacked, deferred, bytes, consumers, head_timestamp, .. } = status;
+        let sole_consumer = status.sole_consumer.map(|consumer| consumer.tag);
+        Self { state, ready, unacked, deferred, bytes, consumers, sole_consumer, head_timestamp }
+    }
+}
+
+/// Returns one observation per step, up to the one in which the queue is deleted.
+pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
+    let mut cluster = Cluster::new(program, is_disturbed);
+    let mut observations: Vec<Observation> = Vec::new();
+    for (number, step) in program.steps.iter().enumerate() {
+        let start = FIRST_STEP + number as u64 * STEP * 1_000;
+        let disturbances = step.disturbances.iter().filter(|_| is_disturbed).map(|(at, event)| (*at, Some(*event)));
+        let mut events: Vec<(i64, Option<Disturbance>)> = disturbances.chain([(0, None)]).collect();
+        events.sort_by_key(|(at, _)| *at);
+        for (at, event) in events {
+            cluster.run_until(start.saturating_add_signed(at));
+            match event {
+                Some(disturbance) => disturb(&mut cluster, disturbance),
+                None => operate(&mut cluster, number, &step.operation, is_disturbed),
+            }
+        }
+        cluster.run_until(start + OBSERVATION);
+        let clients = cluster.clients.iter_mut().map(|client| {
+            client.seen.sort_by_key(|seen| match seen {
+                Seen::Confirmed(sequence) | Seen::Refused(sequence) => *sequence,
+                _ => 0,
+            });
+            std::mem::take(&mut client.seen)
+        });
+        let (clients, dead_letters) = (clients.collect(), std::mem::take(&mut cluster.target.new));
+        let statistics = cluster.status().map(Statistics::from);
+        let is_deleted = statistics.is_none();
+        observations.push(Observation { clients, dead_letters, statistics });
+        if is_deleted {
+            break;
+        }
+    }
+    observations
+}
+
+fn disturb(cluster: &mut Cluster, disturbance: Disturbance) {
+    match disturbance {
+        Disturbance::Handover(node) => cluster.hand_over(node),
+        Disturbance::Crash(_) if cluster.clients[VICTIM_CLIENT].is_consuming() => {}
+        Disturbance::Crash(millis) => cluster.crash(VICTIM, millis * 1_000),
+        Disturbance::BreakLink(node) => cluster.break_link(node, (node + 1) % 3),
+    }
+}
+
+fn operate(cluster: &mut Cluster, step: usize, operation: &Operation, is_disturbed: bool) {
+    match *operation {
+        Operation::Wait => {}
+        Operation::Policy(setting) => cluster.change_rules(|rules| setting.apply(rules)),
+        Operation::TargetFull(is_full) => cluster.target.is_full = is_full,
+        Operation::Disconnect => {
+            let process = cluster.process(VICTIM);
+            let close = cluster.clients[VICTIM_CLIENT].close(process);
+            if is_disturbed { cluster.crash(VICTIM, 1_000_000) } else { cluster.request(VICTIM, close) }
+        }
+        Operation::Publish { client, .. }
+        | Operation::Consume { client, .. }
+        | Operation::Cancel { client }
+        | Operation::Answer { client, .. }
+        | Operation::Get { client }
+        | Operation::Count { client }
+        | Operation::Purge { client }
+        | Operation::CloseChannel { client } => {
+            let node = NODE_OF[client];
+            // A client connects only to a running node.
+            while !cluster.is_up(node) {
+                cluster.run_until(cluster.now + 100_000);
+            }
+            let process = cluster.process(node);
+            if let Some(request) = cluster.clients[client].start(process, step, operation) {
+                cluster.request(node, request);
+            }
+        }
+    }
+}
