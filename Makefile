@@ -1,6 +1,5 @@
-# `make` lists the targets. Every build uses --release and the whole workspace:
-# another profile would recompile RocksDB, and another package selection would
-# recompile the shared dependencies.
+# `make` lists the targets. The binary is built with the release profile, and everything else with
+# the development profile: see docs/decisions/0001-build-profiles.md.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -10,13 +9,22 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/warren/target
 WARREN := $(CARGO_TARGET_DIR)/release/warren
 CARGO := deploy/cargo.sh
-BUILD := --release --locked
+# Another package selection would change features, and so recompile the shared dependencies.
+WORKSPACE := --locked --workspace
+DEBUG := $(CARGO_TARGET_DIR)/debug
+# Compilers yield to the tests that run beside them.
+COMPILE := nice -n 19 $(CARGO)
+
+# The suites of `make test`, longest first. Most of them wait more than they compute.
+SUITES := rust pika-queues pika-failover pika-links packages page authorization conformance-recorded \
+	spring clients drill manual delivery fuzz lint docs
+JOBS ?= 4
 
 DATA ?= data/cluster
 NODES ?= 3
 SEEDS ?= 2000
 MESSAGES ?= 20000
-TIME ?= 20s
+TIME ?= 10s
 BOUND ?= large
 DRILLS ?= all
 QUEUES ?= 2000
@@ -34,7 +42,7 @@ cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3
 
 .PHONY: build
 build: prerequisites ## Build the warren binary
-	$(CARGO) build $(BUILD) --workspace --bins
+	$(CARGO) build --release --locked --package warren
 
 .PHONY: prerequisites
 prerequisites: ## Install missing Debian packages for the build
@@ -46,8 +54,22 @@ deb: build ## Build a Debian package (VERSION=0.2.0-1, DEB=output directory)
 	deploy/debian/build.sh "$(WARREN)" "$(DEB)" $(VERSION)
 
 .PHONY: test
-test: format lint manual rust docs fuzz pika conformance-recorded authorization clients page spring packages drill delivery ## Run everything that CI runs
+test: format ## Run everything that CI runs (JOBS=4 suites at a time)
+	@for what in build python rust clients java drills delivery manual page deb packages; do \
+		deploy/prerequisites.sh $$what; \
+	done
+	@tests/pika/python.sh >/dev/null
+	@$(MAKE) --no-print-directory build
+	@CARGO_INCREMENTAL=0 tests/suites.sh $(JOBS) $(SUITES)
 	@echo "test result: ok. everything that make test runs has passed"
+
+.PHONY: soak
+soak: ## Run the long versions of the simulations, mutation tests, fuzzers, Spring tests and delivery drills
+	$(MAKE) simulate SEEDS=20000
+	WARREN_RULE=all $(CARGO) test $(WORKSPACE) --test sim -- proof::
+	$(MAKE) fuzz TIME=5m
+	$(MAKE) spring SOAK=1
+	$(MAKE) delivery TIME=5m
 
 .PHONY: format
 format: ## Check code formatting
@@ -55,44 +77,44 @@ format: ## Check code formatting
 
 .PHONY: lint
 lint: prerequisites ## Run clippy and ruff; warnings are errors
-	$(CARGO) clippy $(BUILD) --workspace --all-targets -- --deny warnings
+	$(COMPILE) clippy $(WORKSPACE) --all-targets -- --deny warnings
 	@deploy/prerequisites.sh python
 	"$$(tests/pika/python.sh)" -m ruff check
 
 .PHONY: check
 check: format lint links ## Run the pre-commit checks: formatting, lints, links and unit tests
-	$(CARGO) test $(BUILD) --workspace --lib --bins
+	$(CARGO) test $(WORKSPACE) --lib --bins
 
 .PHONY: rust
 rust: build ## Run the Rust tests: unit tests, simulations and clusters of processes
 	@deploy/prerequisites.sh rust
-	$(CARGO) test $(BUILD) --workspace --no-fail-fast
-	$(CARGO) test $(BUILD) --workspace --test sim --features warren-tests/mutations -- proof::
+	$(COMPILE) test $(WORKSPACE) --no-run
+	WARREN="$(WARREN)" $(CARGO) test $(WORKSPACE) --no-fail-fast
 
 .PHONY: fuzz
-fuzz: ## Fuzz the parsers of client input (TIME=20s per target)
+fuzz: ## Fuzz the parsers of client input (TIME=10s per target)
 	@fuzz/run.sh "$(TIME)"
 
 .PHONY: simulate
 simulate: prerequisites ## Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)
-	WARREN_SEEDS=$(SEEDS) $(if $(MINUTES),WARREN_MINUTES=$(MINUTES)) $(CARGO) test $(BUILD) --workspace --test sim -- the_promises --nocapture
+	WARREN_SEEDS=$(SEEDS) $(if $(MINUTES),WARREN_MINUTES=$(MINUTES)) $(CARGO) test $(WORKSPACE) --test sim -- the_promises disturbances --nocapture --test-threads 1
 
 .PHONY: model
 model: prerequisites ## Model-check the protocol with larger bounds (BOUND="messages=2,elections=1")
-	WARREN_MODEL="$(BOUND)" $(CARGO) test $(BUILD) --workspace --lib -- model::promises --nocapture
+	WARREN_MODEL="$(BOUND)" $(CARGO) test $(WORKSPACE) --lib -- model::promises --nocapture
 
 .PHONY: proof
 proof: prerequisites ## Disable each protocol rule in turn and record the failing checks in docs/PROOF.md
-	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(BUILD) --workspace --lib -- proof:: --nocapture
-	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(BUILD) --workspace --test sim --features warren-tests/mutations -- proof:: --nocapture
+	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(WORKSPACE) --lib -- proof:: --nocapture
+	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(WORKSPACE) --test sim -- proof:: --nocapture
 
 .PHONY: system
 system: build ## Run only the tests against clusters of processes
-	$(CARGO) test $(BUILD) --workspace --test cluster
+	WARREN="$(WARREN)" $(CARGO) test $(WORKSPACE) --test cluster
 
 .PHONY: docs
 docs: prerequisites ## Build the API documentation; warnings are errors
-	RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" $(CARGO) doc $(BUILD) --workspace --no-deps --document-private-items
+	RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" $(COMPILE) doc $(WORKSPACE) --no-deps --document-private-items
 
 .PHONY: links
 links: ## Check the links, anchors, paths and Make targets in the documentation
@@ -105,9 +127,11 @@ manual: links build ## Check the links, and run the examples of README.md and do
 	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" -m unittest discover --start-directory tests/docs
 
 .PHONY: pika
-pika: build ## Run the pika conformance and failover tests (MESSAGES=20000)
+pika: pika-queues pika-failover pika-links ## Run the tests that use the pika client (MESSAGES=20000)
+
+pika-%: build
 	@deploy/prerequisites.sh python
-	tests/pika/run.sh "$(WARREN)" $(MESSAGES)
+	tests/pika/run.sh "$(WARREN)" $(MESSAGES) $*
 
 .PHONY: upgrade
 upgrade: build ## Test a rolling upgrade and a rollback (FROM=commit, or BEFORE=path of a binary)
@@ -115,12 +139,12 @@ upgrade: build ## Test a rolling upgrade and a rollback (FROM=commit, or BEFORE=
 	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" tests/pika/released.py --upgrade "$(or $(BEFORE),$$(tests/earlier.sh $(FROM)))"
 
 .PHONY: conformance-recorded
-conformance-recorded: build ## Compare Warren with the recorded behaviour of RabbitMQ
+conformance-recorded: build ## Compare Warren with the recorded behaviour of RabbitMQ 3.10 and 4.2
 	@deploy/prerequisites.sh python
 	tests/conformance/run.sh "$(WARREN)"
 
 .PHONY: conformance
-conformance: build ## Compare with a live RabbitMQ and update the recording (installs rabbitmq-server)
+conformance: build ## Record RabbitMQ 3.10 and 4.2 again, then compare (installs rabbitmq-server, needs micromamba)
 	@deploy/prerequisites.sh python
 	tests/conformance/run.sh "$(WARREN)" --live
 
@@ -150,11 +174,14 @@ packages: build ## Install, upgrade and remove the Debian package on bare Debian
 	@deploy/prerequisites.sh packages
 	tests/packages/run.sh "$(WARREN)"
 
+.PHONY: test-programs
+test-programs: prerequisites
+	$(COMPILE) build $(WORKSPACE) --bin warren-delivery-drill --example shop
+
 .PHONY: spring
-spring: build ## Test the Spring starter and Spring AMQP with Spring Boot 3 and 4
+spring: build test-programs ## Test the Spring starter and Spring AMQP with Spring Boot 3 and 4
 	@deploy/prerequisites.sh java
-	$(CARGO) build $(BUILD) --workspace --example shop --features warren-client/postgres
-	client/spring/test.sh "$(WARREN)" "$(CARGO_TARGET_DIR)/release/examples/shop"
+	client/spring/test.sh "$(WARREN)" "$(DEBUG)/examples/shop" $(if $(SOAK),--soak)
 
 .PHONY: drill
 drill: build ## Run a selection of failure drills
@@ -162,11 +189,11 @@ drill: build ## Run a selection of failure drills
 	tests/drill.sh "$(WARREN)"
 
 .PHONY: delivery
-delivery: TIME = 15s
-delivery: build ## Check that each committed row has one effect while processes are killed (TIME=15s, SEED=1)
+delivery: build test-programs ## Check that each committed row has one effect while processes are killed (TIME=10s, SEED=1)
 	@deploy/prerequisites.sh delivery
-	"$(WARREN)-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time $(TIME)
-	"$(WARREN)-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time 3s --database sqlite
+	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time $(TIME) --cut-commits
+	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time $(TIME) --cut-commits --database mariadb
+	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time 3s --database sqlite
 	tests/delivery/new-project.sh "$(WARREN)"
 
 .PHONY: drills

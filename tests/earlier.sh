@@ -11,7 +11,7 @@ if [[ ! -x $cache/warren-$commit ]]; then
     mkdir -p "$cache/source"
     git archive "$commit" | tar --extract --touch --directory "$cache/source"
     # It has to be linked with the RocksDB that its own lock file names.
-    cp deploy/cargo.sh "$cache/source/deploy"
+    cp deploy/{cargo,rustc}.sh "$cache/source/deploy"
     CARGO_TARGET_DIR=$cache/target "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
     mv "$cache/target/release/warren" "$cache/warren-$commit"
 fi

@@ -15,7 +15,7 @@ RUN deploy/prerequisites.sh build
 COPY . .
 ENV CARGO_TARGET_DIR=/root/.cache/target
 RUN --mount=type=cache,target=/root/.cache --mount=type=cache,target=/usr/local/cargo/registry \
-    deploy/cargo.sh build --release --locked --workspace --bins \
+    deploy/cargo.sh build --release --locked --package warren \
     && install -D --strip "$CARGO_TARGET_DIR/release/warren" /program/usr/bin/warren \
     && mkdir -p /program/usr/share/doc/warren \
     && cp LICENSE /program/usr/share/doc/warren \

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs the Python tests against clusters of the given program.
-# Usage: run.sh WARREN MESSAGES
+# Runs one group of the Python tests against clusters of the given program.
+# Usage: run.sh WARREN MESSAGES queues|failover|links
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -8,29 +8,47 @@ warren=$(realpath "$1")
 messages=$2
 python=$(./python.sh)
 
+run() {
+    local start=$SECONDS
+    "$python" "$@"
+    echo "$*: $((SECONDS - start)) s"
+}
+
 # The tests in Rust have nodes with their share of the cores, which may be one.
 export WARREN=$warren WARREN_NODE__THREADS=2
-"$python" -m unittest conformance
-"$python" -m unittest guards hostile queues resuming secured standby tenants
-"$python" forming.py
-"$python" released.py
-"$python" failover.py --messages "$messages" --gap 5
-"$python" failover.py --messages "$messages" --kill-all
-"$python" mirrored.py --messages "$messages"
-"$python" synchronizing.py
-"$python" moving.py --messages 2000
-"$python" streams.py --messages "$messages"
-"$python" scheduled.py
-"$python" shovel.py --messages 2000
-"$python" federation.py
-"$python" sites.py
-"$python" site_queues.py
-"$python" links.py
-"$python" kept.py
-"$python" lagging.py
-"$python" reshape.py
-"$python" haproxy.py
-# Beside a RabbitMQ, where there is one.
-if [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]]; then
-    ./rabbitmq.sh "$python" --queues 20 --messages 2000 --kills 1 --after 1.5
-fi
+case $3 in
+queues)
+    run -m unittest conformance
+    run -m unittest current guards hostile queues resuming secured standby tenants
+    run streams.py --messages "$messages"
+    run scheduled.py
+    run kept.py
+    ;;
+failover)
+    run forming.py
+    run released.py
+    run failover.py --messages "$messages" --gap 5
+    run failover.py --messages "$messages" --kill-all
+    run mirrored.py --messages "$messages"
+    run synchronizing.py
+    run moving.py --messages 2000
+    run lagging.py
+    run reshape.py
+    run haproxy.py
+    ;;
+links)
+    run shovel.py --messages 2000
+    run federation.py
+    run sites.py
+    run site_queues.py
+    run links.py
+    # Beside a RabbitMQ, where there is one.
+    if [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]]; then
+        ./rabbitmq.sh "$python" --queues 20 --messages 2000 --kills 1 --after 1.5
+    fi
+    ;;
+*)
+    echo "unknown group $3: expected queues, failover or links" >&2
+    exit 2
+    ;;
+esac

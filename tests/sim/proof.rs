@@ -1,7 +1,7 @@
 //! Proves that the simulation notices mistakes: each rule of the shards is broken by itself, and
-//! that must be noticed. Built with the feature `mutations` only. `WARREN_PROOF=FILE` writes the
-//! table of docs/PROOF.md (`make proof`); `WARREN_RULE=name` tries one rule, which may also be
-//! one of the replicas'.
+//! that must be noticed. `WARREN_PROOF=FILE` writes the table of docs/PROOF.md (`make proof`).
+//! `WARREN_RULE=name` tries one rule, which may also be one of the replicas', and `WARREN_RULE=all`
+//! includes the rules that take many seeds.
 
 use std::fmt::Write;
 use std::panic::catch_unwind;
@@ -16,6 +16,10 @@ const SEEDS: u64 = 20_000;
 
 /// Rules of the replicas that do harm only in clusters.
 const OF_REPLICAS: [Mutation; 2] = [Mutation::LeadAgain, Mutation::CountOldCopy];
+
+/// Rules that do harm so rarely that finding a seed takes minutes.
+const RARE: [Mutation; 4] =
+    [Mutation::ServeBeforeInherited, Mutation::CountForeignReturn, Mutation::HandOutUnleased, Mutation::CountOldCopy];
 
 /// The table in docs/PROOF.md is between these.
 const BEGIN: &str = "<!-- clusters: written by `make proof` -->\n\n";
@@ -38,11 +42,13 @@ fn caught(rule: Mutation) -> Option<(u64, String)> {
 fn broken_rules_are_noticed() {
     let only = std::env::var("WARREN_RULE").ok();
     let file = std::env::var("WARREN_PROOF").ok();
-    let rules: Vec<Mutation> = match &only {
-        None => Mutation::SHARD.iter().copied().chain(OF_REPLICAS).collect(),
+    let of_clusters = Mutation::SHARD.iter().copied().chain(OF_REPLICAS);
+    let rules: Vec<Mutation> = match only.as_deref() {
+        None if file.is_none() => of_clusters.filter(|rule| !RARE.contains(rule)).collect(),
+        None | Some("all") => of_clusters.collect(),
         Some(only) => {
             let all = Mutation::SHARD.iter().chain(Mutation::REPLICA).copied();
-            all.filter(|rule| format!("{rule:?}") == *only).collect()
+            all.filter(|rule| format!("{rule:?}") == only).collect()
         }
     };
     let next = AtomicUsize::new(0);

@@ -36,7 +36,7 @@ pub fn program() -> PathBuf {
     }
     let test = or_fail("the test's own path", std::env::current_exe());
     let built = test.parent().and_then(Path::parent).map(|folder| folder.join("warren")).unwrap_or_default();
-    assert!(built.is_file(), "{} is not there: cargo build --release --package warren", built.display());
+    assert!(built.is_file(), "{} does not exist: run `make system`", built.display());
     built
 }
 
