@@ -137,7 +137,8 @@ class Queues(unittest.TestCase):
         self.open(2).basic_consume("succession", lambda *it: got.append(it[3]), auto_ack=True)
         self.publish("succession", "1", "2", "3")
         self.until("held", lambda: held)
-        self.connections.pop(1).close()
+        # An unknown tag makes the channel fail. pika would cancel the consumer before a normal close.
+        first.basic_ack(99)
         self.until("delivered", lambda: len(got) == 3)
         self.assertEqual(got, [b"1", b"2", b"3"])
 
