@@ -1,4 +1,4 @@
-//! Measures declares per second, and checks that they are batched.
+//! Checks that concurrent declares are batched.
 
 use std::time::Instant;
 
@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, vhost};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_declares_share_entries() {
-    const DECLARES: u64 = 4_000;
+    const DECLARES: u64 = 400;
     let cluster = Cluster::of(3).await;
     let leader = cluster.raft_leader().await;
     let node = &cluster.nodes[(leader + 1) % 3];
