@@ -112,10 +112,11 @@ impl Lanes {
         self.requeued.iter().flat_map(move |requeued| requeued.offsets_from(offset))
     }
 
-    /// Moves a ready message behind all messages below the offset `next`. It loses its priority.
+    /// Moves a ready message behind all messages below the offset `next`. Its priority counts again
+    /// when it is next returned, as it does on a new leader.
     pub(crate) fn move_to_back(&mut self, offset: u64, next: u64) {
-        if self.lanes.iter_mut().any(|lane| lane.remove_one(offset)) {
-            self.requeued.get_or_insert_default().push(offset, next);
+        if let Some(lane) = self.lanes.iter_mut().position(|lane| lane.remove_one(offset)) {
+            self.requeued.get_or_insert_default().push(offset, lane as u8, next);
         }
     }
 
@@ -184,7 +185,7 @@ impl Lanes {
     /// Removes one message. Returns its lane if it was ready.
     pub(crate) fn remove(&mut self, offset: u64) -> Option<u8> {
         let lane = self.lanes.iter_mut().position(|lane| lane.remove_one(offset));
-        let lane = lane.or_else(|| self.requeued.as_mut()?.remove(offset).then_some(0))?;
+        let lane = lane.or_else(|| self.requeued.as_mut()?.remove(offset).map(usize::from))?;
         self.left(offset);
         Some(lane as u8)
     }

@@ -11,16 +11,17 @@ type Position = (u64, u64);
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requeued {
     order: BTreeMap<Position, u64>,
-    positions: BTreeMap<u64, Position>,
+    /// By offset: the position, and the lane that the message came from.
+    positions: BTreeMap<u64, (Position, u8)>,
     moves: u64,
 }
 
 impl Requeued {
     /// Places a message behind all messages below the offset `next`.
-    pub(crate) fn push(&mut self, offset: u64, next: u64) {
+    pub(crate) fn push(&mut self, offset: u64, lane: u8, next: u64) {
         self.moves += 1;
         self.order.insert((next, self.moves), offset);
-        self.positions.insert(offset, (next, self.moves));
+        self.positions.insert(offset, ((next, self.moves), lane));
     }
 
     /// The first message, if its turn comes before that of `other`, a message in its original place.
@@ -29,8 +30,11 @@ impl Requeued {
         other.is_none_or(|other| other >= *next).then_some(*offset)
     }
 
-    pub(crate) fn remove(&mut self, offset: u64) -> bool {
-        self.positions.remove(&offset).and_then(|position| self.order.remove(&position)).is_some()
+    /// Returns the lane that the message came from, if it is here.
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<u8> {
+        let (position, lane) = self.positions.remove(&offset)?;
+        self.order.remove(&position);
+        Some(lane)
     }
 
     pub(crate) fn contains(&self, offset: u64) -> bool {

@@ -57,6 +57,12 @@ fn disturbances_are_not_observable() {
     assert!(failures.is_empty(), "{} seeds differ", failures.len());
 }
 
+/// A message that was moved back, and then delayed, had lost its priority only on the old leader.
+#[test]
+fn seeds_that_once_differed_agree() {
+    assert_eq!(report(7_276), None);
+}
+
 /// The comparison is worthless unless the programs reach every kind of result.
 #[test]
 fn programs_cover_all_results() {

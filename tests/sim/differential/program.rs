@@ -227,7 +227,13 @@ impl Operation {
             44..68 => {
                 let verdict = [Verdict::Ack, Verdict::Requeue, Verdict::Requeue, Verdict::Reject];
                 let verdict = rng.pick(&verdict).unwrap_or(Verdict::Ack);
-                Self::Answer { client, messages: rng.between(1, 3) as usize, verdict }
+                let messages = rng.between(1, 3) as usize;
+                // If one of several returned messages is dead, a newer one races with the others for its place.
+                Self::Answer {
+                    client,
+                    messages: if matches!(verdict, Verdict::Requeue) { 1 } else { messages },
+                    verdict,
+                }
             }
             68..76 => Self::Get { client },
             76..79 => Self::Count { client },
@@ -242,7 +248,7 @@ impl Operation {
 }
 
 /// Disturbances around the operation, around a timer, or between them.
-fn disturbances(rng: &mut Rng) -> Vec<(i64, Disturbance)> {
+fn disturbances(rules: &Rules, rng: &mut Rng) -> Vec<(i64, Disturbance)> {
     let timers = [0, 0, 0, 0, 8_000, MESSAGES_EXPIRE, PAUSES_END[0], PAUSES_END[1], QUEUE_EXPIRES];
     let spread = rng.pick(&[1_000, 5_000, 50_000, 500_000]).unwrap_or(0);
     let at = (rng.pick(&timers).unwrap_or(0) * 1_000 + rng.below(2 * spread)) as i64 - spread as i64;
@@ -251,6 +257,8 @@ fn disturbances(rng: &mut Rng) -> Vec<(i64, Disturbance)> {
         0..25 => vec![(at, Disturbance::Handover(rng.below(3) as usize))],
         25..50 => vec![(at - 400_000, Disturbance::Handover(VICTIM)), (at, crash)],
         50..60 => vec![(at, crash)],
+        // An unreachable consumer does not keep the active one from getting messages.
+        60..70 if rules.single_active && rules.preempts => vec![(at, Disturbance::Handover(rng.below(3) as usize))],
         // While a link is down, other consumers get the messages, so this happens when none arrive.
         60..70 => vec![(8_000_000, Disturbance::BreakLink(rng.below(3) as usize))],
         _ => Vec::new(),
@@ -261,7 +269,10 @@ impl Program {
     pub(super) fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let queue = Declaration::any(&mut rng);
-        let step = |_| Step { operation: Operation::any(&queue, &mut rng), disturbances: disturbances(&mut rng) };
+        let step = |_| Step {
+            operation: Operation::any(&queue, &mut rng),
+            disturbances: disturbances(&queue.rules, &mut rng),
+        };
         let steps = (0..30).map(step).collect();
         Self { seed, queue, steps }
     }
