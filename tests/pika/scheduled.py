@@ -84,12 +84,14 @@ def rests(cluster) -> None:
     eventually("resting", lambda: (row := other.queue("work"))["ready"] == 0 and row["unacked"] == 1)
     assert channel.basic_get("work")[0] is None, "it does not rest"
     leader.kill()
+    # The delayed message is older, so it would come first if the next leader had ended its delay.
+    channel.basic_publish("", "work", b"newer", pika.BasicProperties(delivery_mode=2), mandatory=True)
     tag, body = take(channel, "work")
-    assert body == "again", body
+    assert body == "newer", body
     channel.basic_reject(tag, requeue=False)
     connection.close()
     cluster.run(leader)
-    print("a message that rested is delivered by the next leader")
+    print("the next leader keeps a retry delay")
 
 
 def goes_back(cluster) -> None:
