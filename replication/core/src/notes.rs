@@ -19,7 +19,7 @@ pub enum Note {
     Paused(Vec<(u64, u64)>),
     /// These offsets go to the back of the queue, in this order. A message's next return ends the note.
     MovedBack(Vec<u64>),
-    /// These messages are hidden from consumers for good, and wait for another queue to take them.
+    /// These messages are permanently hidden from consumers, and wait for another queue to take them.
     Leaving {
         /// The leader's code for the reason.
         reason: u8,

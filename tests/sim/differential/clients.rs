@@ -9,7 +9,7 @@ use warren_shard::step::{Local, ToChannel};
 
 use super::program::{Content, Operation, VICTIM_CLIENT, Verdict};
 
-/// What a client sees. Messages are identified by their routing key.
+/// An event that a client sees. Messages are identified by their routing key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Confirmed(u64),

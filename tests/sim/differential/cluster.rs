@@ -268,7 +268,7 @@ impl Cluster {
         self.scheduled += 1;
         let session = self.scheduled;
         for (node, peer) in [(one, other), (other, one)] {
-            // What the shard says before it has heard of the new link must not travel on it.
+            // Messages from before the shard knows of the new link must not travel on it.
             self.turn(node);
             self.nodes[node].links[peer] = Some((session, 0));
             self.mail(node, Input::LinkUp(self.process(peer)));

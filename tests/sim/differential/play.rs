@@ -16,7 +16,7 @@ const OBSERVATION: u64 = 58_000_000;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Observation {
-    /// What each client has seen in this step. Answers to publishes come last, as they race with deliveries.
+    /// The events of each client in this step. Answers to publishes come last, as they race with deliveries.
     clients: Vec<Vec<Seen>>,
     /// A failover may repeat a dead letter, so only first arrivals count.
     dead_letters: BTreeSet<(Bytes, Reason)>,

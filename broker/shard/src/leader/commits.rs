@@ -127,7 +127,7 @@ impl Leader {
         self.answer_purges();
     }
 
-    /// These messages are gone, so everyone who asked to settle them is told. The range may hold
+    /// These messages are gone, so everyone who asked to settle them is notified. The range may hold
     /// offsets that never existed.
     fn tell_askers(&mut self, range: Range<u64>) {
         let mut asked: Vec<u64> = if range.end - range.start <= self.askers.len() as u64 {

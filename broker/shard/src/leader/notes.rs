@@ -13,7 +13,7 @@ use warren_replication::types::{Index, Offset};
 use super::{Leader, Log};
 use crate::step::Deferral;
 
-/// The reasons for which a message leaves for good. A reason's position here is its code in the log.
+/// The reasons for which a message is removed. A reason's position here is its code in the log.
 const LEAVING: [Reason; 6] =
     [Reason::Rejected, Reason::Expired, Reason::MaxLength, Reason::DeliveryLimit, Reason::Acknowledged, Reason::Purged];
 

@@ -1,4 +1,4 @@
-//! What deliveries need: the bodies of the next messages, and the watermark below which messages may
+//! Provides the bodies of the next messages, and the watermark below which messages may
 //! be delivered.
 
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! Tracks the use of a queue that deletes itself: with its last consumer (auto-delete), or after a
-//! time without use (`x-expires`). The log has a note of it, so that a new leader goes on from there
+//! time without use (`x-expires`). The log has a note of it, so that a new leader continues from it
 //! (§6.10).
 
 use serde::{Deserialize, Serialize};
@@ -32,13 +32,13 @@ impl Usage {
         (self.used, self.idle_before) = (now, 0);
     }
 
-    /// Starts anew, as if the queue had just been declared.
+    /// Resets the usage, as if the queue had just been declared.
     pub(super) fn reset(&mut self, now: Moment) {
         self.touch(now);
         self.had_consumer = false;
     }
 
-    /// Starts from the last note. After an outage (`is_continuous` is false) it starts anew instead,
+    /// Starts from the last note. After an outage (`is_continuous` is false) it is reset instead,
     /// because clients had no way to use the queue and need time to reconnect.
     pub(super) fn inherit(&mut self, noted: notes::Usage, is_continuous: bool, rules: &Rules, clock: Clock) {
         self.reset(clock.now);

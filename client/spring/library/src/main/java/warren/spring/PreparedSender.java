@@ -139,7 +139,7 @@ public final class PreparedSender {
     }
 
     void prepare() {
-      // If this throws, the message is rolled back even if the caller goes on to commit.
+      // If this throws, the message is rolled back even if the caller still commits.
       isWanted = false;
       Transactions.requireNotAborted();
       // Also if there is no confirm: it may have arrived.
