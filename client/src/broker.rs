@@ -8,7 +8,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Instrument;
-use warren_connection::{Client, ClientError, Uri, UriError};
+use warren_amqp_client::{Client, ClientError, Uri, UriError};
 
 use crate::MessageError;
 use crate::consumer::Consumer;

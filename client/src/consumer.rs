@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tracing::Instrument;
 use warren_amqp::{Method, Payload, ShortStr, basic};
-use warren_connection::{CHANNEL, Client, ClientError};
+use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use crate::backoff::Backoff;
 use crate::inbox::AdmitError;

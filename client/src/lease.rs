@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use warren_amqp::{Method, basic, queue};
-use warren_connection::{CHANNEL, Client, ClientError};
+use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use crate::message::short;
 use crate::topology::QUEUE;

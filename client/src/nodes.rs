@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use warren_connection::{Client, ClientError, Manner, Uri};
+use warren_amqp_client::{Client, ClientError, Manner, Uri};
 
 use crate::backoff::Backoff;
 

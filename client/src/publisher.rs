@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use warren_amqp::{Method, Payload, Properties, Sequence, basic, confirm};
-use warren_connection::{CHANNEL, Client, ClientError};
+use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use crate::message::Encoded;
 use crate::nodes::{Nodes, Pace};

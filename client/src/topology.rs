@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use warren_amqp::{FieldTable, Method, exchange, queue};
-use warren_connection::{CHANNEL, Client};
+use warren_amqp_client::{CHANNEL, Client};
 
 use crate::message::{header, millis, short};
 use crate::{ConnectError, MessageError};

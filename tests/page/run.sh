@@ -11,7 +11,7 @@ cd "$(dirname "$0")"
 [[ node_modules/.package-lock.json -nt package-lock.json ]] || npm ci --silent --ignore-scripts --no-audit --no-fund
 bin=$PWD/node_modules/.bin
 "$bin/tsc" --project .
-page=$(realpath ../../broker/management/page)
+page=$(realpath ../../broker/protocols/http/page)
 "$bin/prettier" --log-level warn --config prettier.config.js --check . "$page/**/*.js"
 (cd ../.. && "$bin/eslint" --config tests/page/eslint.config.js "$page" tests/page/*.js)
 node --test --test-reporter spec page.test.js

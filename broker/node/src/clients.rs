@@ -12,8 +12,8 @@ use tracing::{info, warn};
 use warren_amqp_server::connection::AmqpServer;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
+use warren_http::Cluster;
 use warren_links::OwnBroker;
-use warren_management::Cluster;
 use warren_membership::catalog::State;
 use warren_membership::{Load, Usage, clock};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use warren_broker::events;
 use warren_broker::passwords::hash;
 use warren_broker::ports::CatalogAccess;
-use warren_management::{Cluster, definitions};
+use warren_http::{Cluster, definitions};
 use warren_membership::catalog::{Command, Permissions};
 
 use super::NodeError;

@@ -50,8 +50,8 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::{Shards, ShardsConfig, StartError};
 use warren_broker::transfer;
 use warren_config::{Config, HttpConfig};
-use warren_management::policy;
-use warren_management::{Cluster, Management, Resources};
+use warren_http::policy;
+use warren_http::{Cluster, Management, Resources};
 use warren_membership::catalog::Led;
 use warren_membership::{Membership, MembershipError};
 use warren_replication::types::Moment;
@@ -152,7 +152,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let http = http.into_std()?;
     let early = TcpListener::from_std(http.try_clone()?)?;
     let (waits, waits_for) = watch::channel(None);
-    let starting = tokio::spawn(warren_management::starting(config.node.name.clone(), waits_for, early, https.clone()));
+    let starting = tokio::spawn(warren_http::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
     let listeners = settings::listeners(&config, &http, metrics.as_ref(), amqp.as_ref())?;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use warren_management::Cluster;
+use warren_http::Cluster;
 use warren_membership::Discovery;
 
 use super::handle::{Node, Stage};

@@ -10,7 +10,7 @@ use warren_amqp_server::listener::Listener;
 use warren_amqp_server::tls;
 use warren_broker::local_publish::MessageLimits;
 use warren_config::Config;
-use warren_management::Encryption;
+use warren_http::Encryption;
 use warren_membership::Timing;
 use warren_membership::catalog::VOTES_ONLY;
 use warren_oauth::{Source, Tokens};

@@ -18,7 +18,7 @@ mod saving;
 
 use std::path::PathBuf;
 
-use warren_management::client::ClientError;
+use warren_http::client::ClientError;
 
 pub use manifest::{Manifest, Scope};
 pub use place::{Source, Target};

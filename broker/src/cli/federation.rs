@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::{Map, Value};
+use warren_http::model::LinkRow;
 use warren_links::UPSTREAM;
-use warren_management::model::LinkRow;
 
 use super::client::{Client, Target, text_or_file};
 use super::{CliError, output, parameters, shovel};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::{Map, Value};
 use warren_amqp::uri::Uri;
+use warren_http::model::LinkRow;
 use warren_links::SHOVEL;
-use warren_management::model::LinkRow;
 
 use super::client::{Client, Target, text_or_file};
 use super::{CliError, output, parameters};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 use warren_config::Secret;
-use warren_management::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
+use warren_http::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 use warren_replication::plural;
 
 use super::client::{Ask, Client, secret_file};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use procfs::net::TcpState;
 use procfs::process::{FDTarget, all_processes};
 use warren_config::{Config, Secret};
-use warren_management::client::{Client, ClientError, Target};
-use warren_management::model::HealthView;
+use warren_http::client::{Client, ClientError, Target};
+use warren_http::model::HealthView;
 use warren_replication::plural;
 
 use super::Finding;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use warren_amqp::{FieldTable, Frame, Method, Payload, ShortStr, Value, basic};
-use warren_connection::{CHANNEL, Client, ClientError, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
 
 use super::places::Places;
 use super::{Gap, Latencies, LoadError, Shared, Stamp, Tally, connect};

@@ -1,6 +1,6 @@
 //! Errors of the load generator.
 
-use warren_connection::ClientError;
+use warren_amqp_client::ClientError;
 
 /// Why a client of the load generator failed.
 #[derive(Debug, thiserror::Error)]

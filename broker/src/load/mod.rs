@@ -33,7 +33,7 @@ pub use topology::Topology;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use warren_connection::{Client, ClientError, Manner, PATIENCE, Uri};
+use warren_amqp_client::{Client, ClientError, Manner, PATIENCE, Uri};
 
 /// Connects without heartbeats unless the URI asks for them, since the generator runs only for a
 /// while. A client with heartbeats wants to notice a silent broker soon, so it does not wait long

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use warren_amqp::{Method, Payload, ShortStr, basic, confirm};
-use warren_connection::{CHANNEL, Client, ClientError, Turn, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Turn, Uri};
 use warren_replication::plural;
 
 use super::{LoadError, connect};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use warren_amqp::{Method, Payload, PropertiesBuilder, ShortStr, basic, confirm};
-use warren_connection::{CHANNEL, Client, Uri};
+use warren_amqp_client::{CHANNEL, Client, Uri};
 
 use super::places::Places;
 use super::tally::Bits;

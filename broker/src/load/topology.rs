@@ -1,7 +1,7 @@
 //! Declares, empties and deletes the queues of a run.
 
 use warren_amqp::{FieldTable, Method, ShortStr, Value, queue};
-use warren_connection::{CHANNEL, Uri};
+use warren_amqp_client::{CHANNEL, Uri};
 
 use super::{LoadError, connect};
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use warren_amqp::{Method, ShortStr, queue};
-use warren_connection::{CHANNEL, Client, ClientError, Manner, PATIENCE, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Manner, PATIENCE, Uri};
 use warren_links::{Connector, Ended, LinkPlan, LinkState, run_link};
 
 use super::{Copied, Journal, MigrateError};

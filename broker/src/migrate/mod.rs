@@ -44,7 +44,7 @@ impl Problems {
 pub enum MigrateError {
     /// An AMQP connection failed.
     #[error(transparent)]
-    Amqp(#[from] warren_connection::ClientError),
+    Amqp(#[from] warren_amqp_client::ClientError),
     /// A request to either side's management API failed.
     #[error("{0}")]
     Http(String),

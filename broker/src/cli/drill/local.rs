@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use warren_amqp::uri::Uri;
-use warren_management::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
+use warren_http::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
 
 use super::clock;
 use super::host;

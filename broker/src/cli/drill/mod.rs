@@ -12,8 +12,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use warren_config::Period;
-use warren_management::model::DrillRow;
-use warren_management::policy;
+use warren_http::model::DrillRow;
+use warren_http::policy;
 use warren_membership::catalog::policies::Policies;
 use warren_policy::QueueType;
 

@@ -248,7 +248,7 @@ async fn a_node_without_a_lease_is_nobodys_primary() {
 #[tokio::test]
 async fn no_node_of_a_drained_site_is_anybodys_primary() {
     let served = Served::new().await;
-    let body = json!({"file": "sites.toml", "text": include_str!("../../../deploy/sites.toml")});
+    let body = json!({"file": "sites.toml", "text": include_str!("../../../../deploy/sites.toml")});
     served.ask("boss", move |client| client.post::<Value>("/api/policies", &body)).await.unwrap();
     served.ask("boss", |client| client.put::<()>("/api/sites/drain", &())).await.unwrap();
     let drained = served.get("", "/health/primary").await.unwrap_err();
@@ -503,8 +503,10 @@ async fn every_metric_that_somebody_looks_for_is_there() {
     for name in RABBITMQS.split_whitespace() {
         assert!(there.contains(&*format!("rabbitmq_{name}")), "{name}");
     }
-    let own =
-        [include_str!("../../../deploy/monitoring/alerts.yml"), include_str!("../../../deploy/monitoring/warren.json")];
+    let own = [
+        include_str!("../../../../deploy/monitoring/alerts.yml"),
+        include_str!("../../../../deploy/monitoring/warren.json"),
+    ];
     let is_name = |part: &&str| part.starts_with("warren_") || part.starts_with("rabbitmq_");
     let named =
         own.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')).filter(is_name);

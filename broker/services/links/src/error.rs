@@ -1,6 +1,6 @@
 //! Why a run of a link failed.
 
-use warren_connection::ClientError;
+use warren_amqp_client::ClientError;
 
 /// Why a run of a link failed.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 //! bindings that the link needs.
 
 use warren_amqp::{FieldTable, Method, ShortStr, confirm, exchange, queue};
-use warren_connection::{CHANNEL, Client, ClientError, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
 
 use super::connector::Connector;
 use super::plan::{From, QueuePlan, To};

@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::Properties;
-use warren_connection::Turn;
+use warren_amqp_client::Turn;
 use warren_shard::origin;
 
 use super::backoff::Backoff;

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Method, Payload, Properties, ShortStr, Value, basic, queue};
-use warren_connection::{CHANNEL, Client, ClientError};
+use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use super::connector::Connector;
 use super::ends;

@@ -236,7 +236,7 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
     #[test]
     fn the_sample_files_are_good_and_give_no_warning() {
         for sample in ["policy.toml", "remote.toml", "sites.toml", "sites-queues.toml"] {
-            let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy").join(sample);
+            let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy").join(sample);
             let policies = read(&sample).unwrap().policies;
             assert!(!policies.is_empty());
             assert_eq!(warnings(&policies), Vec::<String>::new());

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{Method, Payload, Properties, basic};
-use warren_connection::Client;
+use warren_amqp_client::Client;
 
 use super::coordinator::Failure;
 use super::publisher::Address;

@@ -1,7 +1,7 @@
 //! The publishing end of a link.
 
 use warren_amqp::{Method, Payload, ShortStr, basic};
-use warren_connection::{CHANNEL, Client, ClientError};
+use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use super::connector::Connector;
 use super::ends;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::UnixStream;
+use warren_amqp_client::{Client, ClientError, Manner, Transport, Uri};
 use warren_broker::authorization::Principal;
 use warren_broker::identity::LINK_PRODUCT;
-use warren_connection::{Client, ClientError, Manner, Transport, Uri};
 
 /// Seconds between heartbeats. They are short because a broker keeps the messages that a dead
 /// link had taken until it notices that the link is dead; and a link should soon notice a dead

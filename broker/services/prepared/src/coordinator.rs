@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::{Method, ShortStr, basic, confirm, queue};
-use warren_connection::{CHANNEL, Client, ClientError, Turn, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Turn, Uri};
 use warren_links::Connector;
 use warren_membership::Membership;
 use warren_policy::Prepared;
