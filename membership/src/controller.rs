@@ -10,12 +10,11 @@ use openraft::ChangeMembers;
 use tokio::time::Instant;
 use warren_replication::types::{NodeId, Process, QueueId};
 
-use crate::catalog::{
-    Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections,
-};
 use crate::core::Core;
 use crate::gossip::Gossip;
 use crate::raft_leader::Denied;
+use warren_catalog::Command;
+use warren_catalog::controller::{View, decide};
 
 /// How often the controller looks without being notified. It waits four times as long for a
 /// proposal.
@@ -23,62 +22,10 @@ const ROUND: Duration = Duration::from_millis(250);
 /// How soon the controller looks again after it had something to do, or while it waits for replicas
 /// to offer their logs.
 const AGAIN: Duration = Duration::from_millis(30);
-/// The most reconfiguration steps in one batch of commands.
-const STEPS: usize = 256;
-/// How many queues of one node are handed over at the same time. Each handover keeps the successor
-/// busy for a moment, and no queue should wait for many others.
-const HANDOVERS: usize = 64;
 /// Two live nodes that have had no link for this long count as apart.
 const APART: Duration = Duration::from_secs(2);
 /// A learner that lacks fewer entries than this may vote.
 const CAUGHT_UP: u64 = 64;
-
-/// The controller's view of the cluster, from gossip and its own observations.
-#[derive(Debug, Default)]
-pub struct View {
-    /// Registered processes that seem alive.
-    pub live: BTreeSet<Process>,
-    /// Registered processes that gossip has lost, or that a majority of nodes found dead.
-    pub dead: BTreeSet<Process>,
-    /// Dead processes that gossip has lost too, and whose exclusive and transient queues still have to be
-    /// deleted.
-    pub departed: BTreeSet<Process>,
-    /// How long each queue has been without a leader, in milliseconds.
-    pub down: BTreeMap<QueueId, u64>,
-    /// Milliseconds since 1970.
-    pub time: u64,
-    /// The cluster version that all registered nodes can read; 0 if one of them is not heard.
-    pub readable: u32,
-    /// Pairs of live nodes that have had no link for a while, each in both orders.
-    pub apart: BTreeSet<(NodeId, NodeId)>,
-}
-
-/// The commands to propose. Pure, so that nodes and the simulator decide alike.
-#[must_use]
-pub fn decide(state: &State, view: &View) -> Vec<Command> {
-    let mut commands: Vec<Command> =
-        view.departed.iter().map(|process| Command::DropProcess { process: *process }).collect();
-    if view.readable > state.version() {
-        commands.push(Command::RaiseVersion { to: view.readable });
-    }
-    // A process that is neither live nor known to be dead gets more time.
-    let registered = state.nodes().map(|node| node.process);
-    let spared: BTreeSet<Process> = registered.filter(|process| !view.dead.contains(process)).collect();
-    if state.needs_election(&spared) {
-        commands.push(Command::Elect {
-            dead: view.dead.iter().copied().collect(),
-            live: view.live.iter().copied().collect(),
-            unwilling: Vec::new(),
-            queues: Vec::new(),
-        });
-    }
-    commands.extend(next_reconfiguration(state, &view.live, STEPS));
-    let waited = |id| view.down.get(&id).copied().unwrap_or(0);
-    commands.extend(unclean_elections(state, &view.live, waited, view.time));
-    commands.extend(next_handovers(state, &view.live, HANDOVERS));
-    commands.extend(next_moves_within_reach(state, &view.live, &view.apart, HANDOVERS));
-    commands
-}
 
 /// What the driver remembers while this node leads the catalog.
 struct Tenure {

@@ -12,7 +12,6 @@ use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::ClusterId;
 
 use crate::MembershipError;
-use crate::catalog::{Addresses, Command, Refusal};
 use crate::controller::voters_wanted;
 use crate::core::Core;
 use crate::form;
@@ -23,6 +22,7 @@ use crate::raft_leader::Denied;
 use crate::rollback;
 use crate::service::to_wire;
 use crate::waiting::without_majority;
+use warren_catalog::{Addresses, Command, Refusal};
 
 /// How often a waiting node looks again if nothing notifies it.
 const LOOK: Duration = Duration::from_millis(100);

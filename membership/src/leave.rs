@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warren_replication::types::Process;
 
-use crate::catalog::{Command, Led};
 use crate::core::Core;
 use crate::lease::keeper;
 use crate::vouches::Vouches;
 use crate::{propose, rollback};
+use warren_catalog::{Command, Led};
 
 /// How long a stopping node tries to write to the catalog.
 const WORD: Duration = Duration::from_secs(2);

@@ -1,8 +1,7 @@
 //! Cluster membership: which nodes belong to the cluster, which are alive, and the catalog that
 //! they agree on.
 //!
-//! * [`catalog`]: the agreed state, as a pure state machine; `raft/` replicates it.
-//! * [`placement`]: which nodes a queue should live on. Pure.
+//! * `raft/`: replicates the catalog, whose state machine is [`warren_catalog`].
 //! * `gossip.rs`, `liveness.rs`: which nodes seem alive. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6).
 //!   `elections.rs`: elections of the catalog's own leader.
@@ -17,10 +16,8 @@
 //! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog),
 //! so that a busy broker delays neither heartbeats nor leases.
 
-pub mod catalog;
 pub mod clock;
 pub mod config;
-pub mod placement;
 
 mod controller;
 mod core;
@@ -60,14 +57,13 @@ use warren_policy::Policy;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_store::{ClusterId, Database, StoreError};
 
-use crate::catalog::{Change, Command, Led, Outcome, State};
 use crate::core::Core;
 use crate::propose::Proposal;
 use crate::raft::watched::Watch;
 use crate::start::Prepared;
+use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 
 pub use crate::config::{MembershipConfig, Timing};
-pub use crate::controller::{View, decide};
 pub use crate::discovery::Discovery;
 pub use crate::gossip::Load;
 pub use crate::greeting::{Greeted, greet};
@@ -267,9 +263,9 @@ impl Membership {
     fn in_words_of_all(&self, command: Command) -> Result<Command, ProposeError> {
         let version = self.state().version();
         match command {
-            Command::DeclareQueue(declare) => Ok(Command::DeclareQueue(declare.in_first_words())),
+            Command::DeclareQueue(declare) => Ok(Command::DeclareQueue(declare.with_compatible_locator())),
             Command::DeclareExchange(declare) if declare.kind.version() > version => {
-                Err(ProposeError::Refused(catalog::Refusal::UnknownExchangeType(declare.kind.name().to_owned())))
+                Err(ProposeError::Refused(Refusal::UnknownExchangeType(declare.kind.name().to_owned())))
             }
             Command::ApplyPolicies { revision, policies } => {
                 let policies: Vec<Policy> = policies.into_iter().map(|policy| policy.for_version(version)).collect();

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use warren_peer::catalog::{ForgetRequest, Payload};
 use warren_replication::types::NodeId;
 
-use crate::catalog::{Command, Outcome, Refusal};
 use crate::core::Core;
 use crate::raft::{Batch, LogId, Outcomes};
 use crate::raft_leader::{Denied, stopped};
+use warren_catalog::{Command, Outcome, Refusal};
 
 /// The most commands in one batch.
 const BATCH: usize = 512;

@@ -9,11 +9,11 @@ use tonic::{Code, Status};
 use warren_replication::types::{NodeId, Process};
 use warren_store::ClusterId;
 
-use crate::catalog::Command;
 use crate::clock;
 use crate::core::Core;
 use crate::propose::{Write, Written};
 use crate::raft::Outcomes;
+use warren_catalog::Command;
 
 /// Why a node did not do what it was asked to. Tells the caller what to do next.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -11,12 +11,12 @@ use warren_replication::types::{Member, QueueId};
 use warren_store::{ClusterId, Database, LogStore};
 
 use crate::MembershipError;
-use crate::catalog::alone::Kept;
-use crate::catalog::{Change, State};
 use crate::join::draw;
 use crate::raft::log::{self, Log};
 use crate::raft::snapshots::{self, Snapshots, pack, unpack};
 use crate::raft::{LogId, SnapshotMeta, StorageError, StoredMembership};
+use warren_catalog::recovery::Kept;
+use warren_catalog::{Change, State};
 
 /// What a stopped node would continue with on its own.
 pub struct Recovery {
@@ -46,7 +46,7 @@ pub fn recovery(database: Arc<Database>) -> Result<Recovery, MembershipError> {
         database.recover()?.into_iter().map(|stored| (stored.queue, stored.epoch)).collect();
     let others = state.nodes().filter(|node| node.id() != disk.node).map(|node| node.name.clone()).collect();
     let cluster = draw();
-    let queues = state.leave_alone(disk, cluster.to_string(), |id| stored.get(&id).copied());
+    let queues = state.recover_from_disk(disk, cluster.to_string(), |id| stored.get(&id).copied());
     Ok(Recovery { database, state, cluster, last, queues, others })
 }
 

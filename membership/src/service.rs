@@ -16,12 +16,12 @@ use warren_peer::catalog::{
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
 
-use crate::catalog::Command;
 use crate::clock;
 use crate::core::Core;
 use crate::peers::MAX_MESSAGE;
 use crate::raft::network::SnapshotAnswer;
 use crate::raft::{Raft, TypeConfig};
+use warren_catalog::Command;
 
 /// The service of one node.
 pub(crate) struct Service {

@@ -19,7 +19,7 @@ use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
-use crate::{MembershipError, Observer, catalog, controller, elections, join, liveness, raft, rollback};
+use crate::{MembershipError, Observer, controller, elections, join, liveness, raft, rollback};
 
 /// Threads of the membership runtime.
 const THREADS: usize = 2;
@@ -137,7 +137,7 @@ fn record(core: &Core) -> Record {
         incarnation: core.process.incarnation.0,
         boot: core.process.boot.0,
         version: core.config.version.clone(),
-        reads: catalog::VERSION,
+        reads: warren_catalog::VERSION,
         catalog: core.address,
         peer: core.config.peer_address,
         amqp: core.config.amqp_address.clone(),

@@ -3,10 +3,10 @@
 use serde::Serialize;
 use warren_replication::types::{NodeId, Process};
 
-use crate::catalog::Addresses;
 use crate::core::Core;
 use crate::gossip::{Gossip, Load};
 use crate::usage::Usage;
+use warren_catalog::Addresses;
 
 /// The role of a node in the catalog's Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -77,11 +77,11 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
     };
     let state = core.catalog.state();
     // A node that was restarted gossips before its new boot is registered.
-    let is_back = |node: &crate::catalog::Node| {
+    let is_back = |node: &warren_catalog::Node| {
         let newer = |process: &Process| process.node == node.id() && process.boot > node.process.boot;
         newer(&core.process) || roster.keys().any(newer)
     };
-    let view = |node: &crate::catalog::Node| {
+    let view = |node: &warren_catalog::Node| {
         let seen = roster.get(&node.process);
         NodeView {
             name: node.name.clone(),

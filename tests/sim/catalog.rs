@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_membership::catalog::{
+use warren_catalog::controller::{View, decide};
+use warren_catalog::{
     Addresses, Arguments, Change, Command, DeclareQueue, Outcome, Owner, Queue, Refusal, State, Takeover, VERSION,
 };
-use warren_membership::{View, decide};
 use warren_policy::{
     ApplyTo, Clients, FailBack, Group, Leaders, Limits, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas,
     Synchronization,
@@ -323,7 +323,7 @@ impl Catalog {
 
     /// The nodes whose process has announced that it stops.
     pub(crate) fn stopping(&self) -> Vec<NodeId> {
-        self.state.nodes().filter(|node| node.stopping).map(warren_membership::catalog::Node::id).collect()
+        self.state.nodes().filter(|node| node.stopping).map(warren_catalog::Node::id).collect()
     }
 
     /// An operator's decision on who gets a copy, preferably for a queue that lacks one.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_membership::catalog::Takeover;
+use warren_catalog::Takeover;
 use warren_queue::{Kind, Reason, Rules};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::queue_state::QueueState;

@@ -13,8 +13,8 @@ use rustc_hash::FxHashMap;
 use tracing::debug;
 use warren_broker::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
+use warren_catalog::Command;
 use warren_membership::Membership;
-use warren_membership::catalog::Command;
 use warren_replication::types::{Epoch, Process, QueueId};
 use warren_shard::step::CatalogRequest;
 

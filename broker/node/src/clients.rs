@@ -12,9 +12,9 @@ use tracing::{info, warn};
 use warren_amqp_server::connection::AmqpServer;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
+use warren_catalog::State;
 use warren_http::Cluster;
 use warren_links::OwnBroker;
-use warren_membership::catalog::State;
 use warren_membership::{Load, Usage, clock};
 
 use super::handle::Node;
@@ -126,7 +126,7 @@ fn gone(catalog: &State, access: &Access) -> Option<String> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use warren_broker::auth::Identity;
-    use warren_membership::catalog::Command;
+    use warren_catalog::Command;
 
     use super::*;
 

@@ -15,7 +15,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
 use warren_broker::tally::ExchangeTallies;
 use warren_broker::{sites, standby};
-use warren_membership::catalog::{Change, State};
+use warren_catalog::{Change, State};
 use warren_membership::{Membership, Observer};
 use warren_peer::direct::DirectMessage;
 use warren_queue::Rules;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use warren_broker::events;
 use warren_broker::passwords::hash;
 use warren_broker::ports::CatalogAccess;
+use warren_catalog::{Command, Permissions};
 use warren_http::{Cluster, definitions};
-use warren_membership::catalog::{Command, Permissions};
 
 use super::NodeError;
 use super::handle::Node;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::standby;
-use warren_membership::catalog::{Arguments, Queue, State, Value, history, streams};
+use warren_catalog::{Arguments, Queue, State, Value, history, streams};
 use warren_policy::{DelayedRetry, Limits, measure};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Retry, Rules};
 

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde::Serialize;
+use warren_catalog::policies::Policies;
 use warren_config::{Period, read_text};
 use warren_http::model::{
     Change, ClusterView, Explanation, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText, QueueRow,
 };
 use warren_http::policy::{self, PolicyFile, PolicyFileError};
-use warren_membership::catalog::policies::Policies;
 use warren_policy::QueueType;
 use warren_replication::plural;
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use warren_membership::catalog::alone::{Copy, Kept};
+use warren_catalog::recovery::{Copy, Kept};
 use warren_replication::plural;
 
 use super::server::Settings;

@@ -14,8 +14,8 @@ use super::snapshots::{Snapshots, pack, unpack};
 use super::watched::Watched;
 use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::Observer;
-use crate::catalog::{Change, State};
 use crate::core::Core;
+use warren_catalog::{Change, State};
 
 /// How long a reader gives way to a change that waits for earlier readers.
 const GIVE_WAY: Duration = Duration::from_millis(50);

@@ -29,8 +29,8 @@ use std::time::Duration;
 use openraft::{BasicNode, Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Command, Outcome, Refusal};
 use crate::config::Timing;
+use warren_catalog::{Command, Outcome, Refusal};
 
 /// The outcome of each command of an entry, in order. Empty for Raft's own entries.
 pub(crate) type Outcomes = Vec<Result<Outcome, Refusal>>;

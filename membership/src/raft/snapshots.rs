@@ -14,15 +14,10 @@ use warren_store::Database;
 
 use super::log::{Row, STATE, decode, encode, family, synced};
 use super::{LogId, SnapshotMeta, StorageError};
-use crate::catalog::State;
+use warren_catalog::{State, snapshot};
 
 const META: &[u8] = b"snapshot/meta";
 const DATA: &[u8] = b"snapshot/data";
-
-/// The layout of a snapshot's data: this byte, then the state in postcard.
-const FORMAT: u8 = 1;
-/// The same, followed by the parts of the state that exist since version 1 of the cluster.
-const FORMAT_2: u8 = 2;
 
 /// The last snapshot on disk.
 pub(crate) struct Snapshots {
@@ -94,28 +89,9 @@ pub(crate) fn rows(meta: &SnapshotMeta, data: Vec<u8>) -> Result<[Row; 2], Stora
 }
 
 pub(crate) fn pack(state: &State) -> Result<Vec<u8>, StorageError> {
-    let since_one = state.since_one();
-    let mut data = vec![if since_one.is_some() { FORMAT_2 } else { FORMAT }];
-    data.extend(encode(state)?);
-    if let Some(since_one) = since_one {
-        data.extend(encode(&since_one)?);
-    }
-    Ok(data)
+    snapshot::encode(state).map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)).into())
 }
 
 pub(crate) fn unpack(data: &[u8]) -> Result<State, StorageError> {
-    match data.split_first() {
-        Some((&FORMAT, state)) => Ok(decode::<State>(state)?.indexed()),
-        Some((&FORMAT_2, both)) => {
-            let (state, since_one): (State, _) = decode(both)?;
-            Ok(state.with(since_one).indexed())
-        }
-        other => {
-            let found = other.map(|(format, _)| *format);
-            let error = AnyError::error(format!(
-                "a catalog snapshot of layout {found:?}; this version reads {FORMAT} and {FORMAT_2}"
-            ));
-            Err(StorageIOError::read_snapshot(None, error).into())
-        }
-    }
+    snapshot::decode(data).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)).into())
 }

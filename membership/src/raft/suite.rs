@@ -17,10 +17,10 @@ use super::log::Log;
 use super::machine::Machine;
 use super::snapshots::pack;
 use super::{LogId, SnapshotMeta, StorageError, TypeConfig};
-use crate::catalog::State;
 use crate::config::{MembershipConfig, Timing};
 use crate::core::{Core, Parts};
 use crate::peers::Peers;
+use warren_catalog::State;
 
 struct Builder;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::catalog::{Change, Command};
 use crate::core::Core;
+use warren_catalog::{Change, Command};
 
 /// A command as encoded in the log.
 type Encoded = Vec<u8>;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
-use warren_membership::catalog::{Change, Command, DeclareQueue, Outcome, Owner, State};
+use warren_catalog::{Change, Command, DeclareQueue, Outcome, Owner, State};
 use warren_membership::{Membership, MembershipConfig, MembershipError, Observer, ProposeError, RaftRole, Timing};
 use warren_replication::types::{Assignment, Process, QueueId};
 use warren_store::{Database, Options};

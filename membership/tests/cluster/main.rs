@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{LogId, Vote};
 use tonic::Code;
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 use warren_membership::{
     Load, Membership, MembershipConfig, MembershipError, ProposeError, RaftRole, Timing, Usage, clock, greet,
 };

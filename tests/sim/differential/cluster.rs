@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;

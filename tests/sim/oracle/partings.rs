@@ -2,7 +2,7 @@
 //! something, the queue goes on with that replica's log. What it lacks must be no more than the
 //! policy allows, and within what the catalog reports.
 
-use warren_membership::catalog::Takeover;
+use warren_catalog::Takeover;
 use warren_replication::record::{self, Entry};
 use warren_replication::replica::Replica;
 use warren_replication::types::{Epoch, Lag};

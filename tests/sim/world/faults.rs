@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 use warren_replication::types::{Assignment, Boot, Incarnation, Member, NodeId, Process, QueueId};
 
 use super::{Event, MS, World};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Boot, Epoch, Incarnation, Moment, NodeId, Process, QueueId};

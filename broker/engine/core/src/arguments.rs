@@ -1,7 +1,7 @@
 //! Converts field tables between AMQP's encoding and the catalog.
 
 use warren_amqp::{FieldTable, Value as Wire};
-use warren_membership::catalog::{Arguments, Value};
+use warren_catalog::{Arguments, Value};
 
 /// Converts a table for the catalog. If a name occurs twice, the first field counts.
 #[must_use]

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_membership::catalog::{State, Verb};
+use warren_catalog::{State, Verb};
 use warren_oauth::{Grants, Permission};
 
 use crate::auth::Identity;
@@ -155,7 +155,7 @@ const fn permission(verb: Verb) -> Permission {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_membership::catalog::{Command, Permissions};
+    use warren_catalog::{Command, Permissions};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use warren_membership::catalog::{Arguments, State, Value};
+use warren_catalog::{Arguments, State, Value};
 use warren_replication::types::QueueId;
 
 /// The `x-consumer-timeout` in the arguments of a queue or a consumer. As in RabbitMQ, an invalid

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use warren_amqp::Properties;
-use warren_membership::catalog::{Bind, Command, DestinationName, history};
+use warren_catalog::{Bind, Command, DestinationName, history};
 use warren_queue_messages::ReadFrom;
 use warren_replication::message::Message;
 use warren_replication::types::{Offset, QueueId};

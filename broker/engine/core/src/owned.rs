@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 
 use crate::authorization::Principal;
 
@@ -44,7 +44,7 @@ impl Owned {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
-    use warren_membership::catalog::{Command, VERSION};
+    use warren_catalog::{Command, VERSION};
 
     use super::*;
     use crate::auth::Identity;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
-use warren_membership::catalog::{State, Verb};
+use warren_catalog::{State, Verb};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use warren_amqp::uri::Uri;
-use warren_membership::catalog::{ParameterKey, Queue, State};
+use warren_catalog::{ParameterKey, Queue, State};
 use warren_policy::{Link, Scope, Sites};
 
 /// The argument that names a site. On a link queue it is the site that its messages are for; on a

@@ -2,7 +2,7 @@
 //! catalog, so all nodes of a site agree on it.
 
 use serde::{Deserialize, Serialize};
-use warren_membership::catalog::{ParameterKey, State};
+use warren_catalog::{ParameterKey, State};
 
 /// The component of the parameter.
 pub const COMPONENT: &str = "standby";

@@ -2,7 +2,7 @@
 //! which is deleted with the virtual host.
 
 use serde::{Deserialize, Serialize};
-use warren_membership::catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Value};
+use warren_catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Value};
 
 /// The component of this parameter.
 pub const COMPONENT: &str = "vhost-metadata";

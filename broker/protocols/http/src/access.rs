@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use warren_broker::auth::Identity;
 use warren_broker::authorization::{Action, Principal, Tag, permits};
 use warren_broker::operations::Access;
-use warren_membership::catalog::{Owner, State};
+use warren_catalog::{Owner, State};
 
 use super::audit::{self, Entry};
 use super::authentication::{authenticate, log_in, log_refusal};

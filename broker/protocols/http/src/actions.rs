@@ -5,7 +5,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use axum::http::StatusCode;
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::{Command, Refusal, State};
+use warren_catalog::{Command, Refusal, State};
 use warren_replication::types::Process;
 
 use super::access::User;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use warren_broker::history;
 use warren_broker::operations::Operations;
 use warren_broker::ports::Broker;
-use warren_membership::catalog::{Arguments, Bind, Binding, Destination, DestinationName, State};
+use warren_catalog::{Arguments, Bind, Binding, Destination, DestinationName, State};
 
 use super::access::User;
 use super::exchanges::name_of;

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::arguments::from_wire;
 use warren_broker::clients::{ChannelReport, ConnectionReport, ConsumerReport, Introduction};
 use warren_broker::tally::Tally;
-use warren_membership::catalog::{Queue, State, Value as Argument};
+use warren_catalog::{Queue, State, Value as Argument};
 use warren_replication::types::QueueId;
 
 use super::access::{User, refusal};

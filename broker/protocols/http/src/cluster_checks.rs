@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::{Path, State as Shared};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use warren_membership::catalog::{Pattern, Queue};
+use warren_catalog::{Pattern, Queue};
 use warren_policy::QueueType;
 
 use super::access::{ANY_USER, OBSERVE, User};

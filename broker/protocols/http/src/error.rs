@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use warren_broker::local_publish::Blocked;
 use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::Refusal;
+use warren_catalog::Refusal;
 
 use super::model::ErrorBody;
 

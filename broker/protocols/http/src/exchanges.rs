@@ -10,7 +10,7 @@ use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::operations::{Operations, exchange_name};
-use warren_membership::catalog::{Command, DeclareExchange, Exchange, ExchangeKind, Refusal, State};
+use warren_catalog::{Command, DeclareExchange, Exchange, ExchangeKind, Refusal, State};
 
 use super::access::User;
 use super::clients::counted;

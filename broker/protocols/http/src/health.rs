@@ -213,7 +213,7 @@ pub(super) async fn critical(user: User, Shared(api): Shared<Api>) -> Response {
     let others = nodes.iter().filter(votes).filter(|node| node.alive && node.name != api.cluster.name()).count();
     let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
     let catalog = api.cluster.catalog();
-    let Some(here) = catalog.node_named(api.cluster.name()).map(warren_membership::catalog::Node::id) else {
+    let Some(here) = catalog.node_named(api.cluster.name()).map(warren_catalog::Node::id) else {
         return ok().into_response();
     };
     let stops = catalog.queues().filter(|(_, queue)| {

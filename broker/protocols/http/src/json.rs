@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde_json::{Map, Number, Value as Json};
-use warren_membership::catalog::{Arguments, Value};
+use warren_catalog::{Arguments, Value};
 
 /// JSON's `null`, which arguments must not contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use serde::Deserialize;
-use warren_membership::catalog::{self, Command, Move, Node, State};
+use warren_catalog::{self as catalog, Command, Move, Node, State};
 use warren_replication::types::{NodeId, QueueId};
 
 use super::access::User;

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
-use warren_membership::catalog::{Command, UserLimits, VhostLimits};
+use warren_catalog::{Command, UserLimits, VhostLimits};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};

@@ -15,7 +15,7 @@ use warren_broker::local_channel::{Gone, Got, LocalChannel, Outcome};
 use warren_broker::local_publish::{self, Publish, PublishError, Published};
 use warren_broker::operations::{OperationError, Operations, Routes};
 use warren_broker::tally::Tally;
-use warren_membership::catalog::{Refusal, Verb};
+use warren_catalog::{Refusal, Verb};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId};
 

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
-use warren_membership::catalog::Node;
+use warren_catalog::Node;
 
 use super::access::User;
 use super::dialect::wants_objects;

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::owned::Owned;
 use warren_broker::{standby, vhosts};
-use warren_membership::catalog::{Command, ParameterKey, State};
+use warren_catalog::{Command, ParameterKey, State};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, must};

@@ -5,7 +5,7 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Value, json};
-use warren_membership::catalog::{Command, Pattern, Permissions, State, TopicPermissions, User as CatalogUser};
+use warren_catalog::{Command, Pattern, Permissions, State, TopicPermissions, User as CatalogUser};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, Query, may, must};

@@ -11,8 +11,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
-use warren_membership::catalog::{Command, ParameterKey, Queue, Refusal, State};
+use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
+use warren_catalog::{Command, ParameterKey, Queue, Refusal, State};
 use warren_policy::Policy;
 
 use super::access::User;

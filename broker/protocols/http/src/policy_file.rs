@@ -9,8 +9,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use warren_broker::{sites, standby};
-use warren_membership::catalog::policies::Policies;
-use warren_membership::catalog::{Command, Node, State};
+use warren_catalog::policies::Policies;
+use warren_catalog::{Command, Node, State};
 use warren_policy::{Group, Leaders, Link, Mode, Policy, Prepared, QueueType, Synchronization};
 use warren_replication::types::Durability;
 

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use warren_broker::redrive::{Redrive, Redriven, run};
-use warren_membership::catalog::Refusal;
+use warren_catalog::Refusal;
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may};

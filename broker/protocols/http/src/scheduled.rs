@@ -11,7 +11,7 @@ use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_broker::local_channel::Outcome;
 use warren_broker::local_publish::{Publish, Published};
 use warren_broker::shard::ScheduledMessage;
-use warren_membership::catalog::Verb;
+use warren_catalog::Verb;
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::{delay, order};
 

@@ -21,7 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use ring::rand::SystemRandom;
-use warren_membership::catalog::{Command, ParameterKey, State};
+use warren_catalog::{Command, ParameterKey, State};
 
 use super::policies::COMPONENT;
 use super::{Api, ApiError, page};

@@ -5,8 +5,8 @@ use axum::Json;
 use axum::extract::{Path, State as Shared};
 use warren_amqp::uri::Uri;
 use warren_broker::sites;
+use warren_catalog::Command;
 use warren_links::Kind;
-use warren_membership::catalog::Command;
 use warren_policy::{Link, Scope};
 
 use super::access::User;

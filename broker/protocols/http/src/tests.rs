@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use warren_membership::catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
+use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
 use warren_replication::types::QueueId;
 use warren_shard::step::Totals;
 use warren_trust::Trust;
@@ -495,7 +495,7 @@ async fn every_metric_that_somebody_looks_for_is_there() {
         .cluster
         .set_statuses(vec![super::QueueStatus { lags: vec![(fake::process().node, lag)], ..fake::status(queue) }]);
     let standby = Command::SetParameter { key: warren_broker::standby::key(), value: r#"{"role": "standby"}"#.into() };
-    for command in [Command::RaiseVersion { to: warren_membership::catalog::VERSION }, standby] {
+    for command in [Command::RaiseVersion { to: warren_catalog::VERSION }, standby] {
         warren_broker::ports::CatalogAccess::propose(&*served.cluster, "boss", command).await.unwrap();
     }
     let text = served.text("/metrics").await;

@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State as Shared;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_policy::Policy;
 use warren_replication::types::{NodeId, QueueId};
 

@@ -11,7 +11,7 @@ use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::traces::Noted;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_replication::message::SettleReason;
 use warren_replication::types::NodeId;
 use warren_shard::step::TraceEvent;

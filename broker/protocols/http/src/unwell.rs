@@ -4,8 +4,8 @@
 use axum::Json;
 use axum::extract::State as Shared;
 use serde::Serialize;
+use warren_catalog::Queue;
 use warren_links::Condition;
-use warren_membership::catalog::Queue;
 
 use super::access::User;
 use super::model::LinkRow;

@@ -10,7 +10,7 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use warren_broker::hashes;
 use warren_broker::passwords::hash;
-use warren_membership::catalog::{Command, Permissions, TopicPermissions, User as Known};
+use warren_catalog::{Command, Permissions, TopicPermissions, User as Known};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};

@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::vhosts::Metadata;
-use warren_membership::catalog::{Command, Permissions, State};
+use warren_catalog::{Command, Permissions, State};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, Query, may};

@@ -8,7 +8,7 @@
 use warren_amqp::uri::Uri;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::{Access, OperationError};
-use warren_membership::catalog::{State, Verb};
+use warren_catalog::{State, Verb};
 use warren_shard::notify;
 
 use super::plan::{From, LinkPlan, QueuePlan, To};
@@ -99,7 +99,7 @@ pub(super) fn check(plan: &LinkPlan, catalog: &State, owner: &Principal) -> Resu
 }
 
 fn is_topic(catalog: &State, access: &Access, exchange: &str) -> bool {
-    let topic = warren_membership::catalog::ExchangeKind::Topic;
+    let topic = warren_catalog::ExchangeKind::Topic;
     catalog.exchange(&access.vhost, exchange).is_ok_and(|exchange| exchange.kind == topic)
 }
 

@@ -11,7 +11,7 @@ use warren_amqp::{FieldTable, ShortStr, Value};
 use warren_broker::arguments::to_wire;
 use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
-use warren_membership::catalog::{self, Arguments, Pattern, State};
+use warren_catalog::{self as catalog, Arguments, Pattern, State};
 
 use super::authority::Authority;
 use super::json::{self, OneOrMany};

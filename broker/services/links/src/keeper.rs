@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_broker::sites::turns_away;
-use warren_membership::catalog::{Command, ParameterKey};
+use warren_catalog::{Command, ParameterKey};
 use warren_membership::{Membership, clock};
 
 use super::connector::Connector;

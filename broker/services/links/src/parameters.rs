@@ -5,7 +5,7 @@ use warren_amqp::uri::Uri;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::OperationError;
 use warren_broker::owned::Owned;
-use warren_membership::catalog::{ParameterKey, State, Verb};
+use warren_catalog::{ParameterKey, State, Verb};
 
 use super::json::{self, DEFAULT_VHOST};
 use super::plan::{LinkPlan, Origin};
@@ -111,7 +111,7 @@ fn uris(key: &ParameterKey, settings: &Json) -> Vec<Uri> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
-    use warren_membership::catalog::{Command, VERSION};
+    use warren_catalog::{Command, VERSION};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
 use warren_amqp::uri::Uri;
-use warren_membership::catalog::{Node, State};
+use warren_catalog::{Node, State};
 use warren_replication::types::{NodeId, Process};
 
 use super::plan::{From, LinkKey, LinkPlan, To};
@@ -53,7 +53,7 @@ fn lot(key: &LinkKey, node: NodeId) -> (u64, NodeId) {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
-    use warren_membership::catalog::{Addresses, Command, DeclareQueue, Owner};
+    use warren_catalog::{Addresses, Command, DeclareQueue, Owner};
     use warren_replication::types::{Boot, Incarnation};
 
     use super::*;

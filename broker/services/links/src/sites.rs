@@ -13,7 +13,7 @@ use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
 use warren_broker::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_policy::{Credentials, Site, Sites};
 use warren_shard::origin;
 
@@ -183,7 +183,7 @@ impl FarEnd {
 mod tests {
     use std::io::Write;
 
-    use warren_membership::catalog::Command;
+    use warren_catalog::Command;
     use warren_policy::Scope;
 
     use super::*;

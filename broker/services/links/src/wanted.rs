@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tracing::warn;
 use warren_amqp::uri::Uri;
 use warren_broker::owned::Owned;
-use warren_membership::catalog::{Pattern, State};
+use warren_catalog::{Pattern, State};
 use warren_policy::Link;
 
 use super::authority::Authority;

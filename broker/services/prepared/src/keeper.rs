@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use warren_catalog::{Queue, State};
 use warren_links::Connector;
-use warren_membership::catalog::{Queue, State};
 use warren_membership::{Membership, clock};
 use warren_policy::{Prepared, QueueType};
 use warren_replication::types::Process;

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use warren_catalog::policies::Policies;
 use warren_config::Period;
 use warren_http::model::DrillRow;
 use warren_http::policy;
-use warren_membership::catalog::policies::Policies;
 use warren_policy::QueueType;
 
 use super::{CliError, output};

@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 use warren_amqp::{FieldArray, FieldTable, ShortStr, Value};
-use warren_membership::catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
-use warren_membership::catalog::{
-    BindingChange, Change, Command, Destination, ParameterKey, State, UserLimits, VhostLimits,
-};
+use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
+use warren_catalog::{BindingChange, Change, Command, Destination, ParameterKey, State, UserLimits, VhostLimits};
 use warren_policy::{Policy, Setting};
 
 use super::{BROKER, Event, Events, pid, terms};

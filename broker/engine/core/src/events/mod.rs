@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_replication::message::Message;
 
 use crate::local_channel::LocalChannel;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_amqp::Value as Wire;
-use warren_membership::catalog::{Arguments, Value};
+use warren_catalog::{Arguments, Value};
 
 /// Formats a table.
 #[must_use]

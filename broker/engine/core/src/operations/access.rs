@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_membership::catalog::{Arguments, Resource, State, Value, Verb};
+use warren_catalog::{Arguments, Resource, State, Value, Verb};
 use warren_oauth::Grants;
 use warren_replication::types::NodeId;
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use warren_membership::catalog::{Arguments, Value, Verb};
+use warren_catalog::{Arguments, Value, Verb};
 use warren_policy::measure;
 use warren_queue_messages::{ReadFrom, Reading, StreamFilter};
 use warren_replication::types::{Offset, QueueId};

@@ -14,7 +14,7 @@ mod publish;
 mod routes;
 mod topology;
 
-use warren_membership::catalog::Refusal;
+use warren_catalog::Refusal;
 
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};

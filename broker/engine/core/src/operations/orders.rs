@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_amqp::Properties;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_shard::order;
 
 use super::OperationError;

@@ -244,7 +244,7 @@ mod tests {
 
     use parking_lot::{RwLock, RwLockReadGuard};
     use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-    use warren_membership::catalog::{Command, Pattern, Permissions, State};
+    use warren_catalog::{Command, Pattern, Permissions, State};
     use warren_replication::message::is_marked;
     use warren_replication::types::Process;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustc_hash::FxHashMap;
 use warren_amqp::{Properties, ShortStr};
-use warren_membership::catalog::{ExchangeKind, Refusal, Resource, Verb};
+use warren_catalog::{ExchangeKind, Refusal, Resource, Verb};
 use warren_replication::message::Message;
 use warren_replication::types::QueueId;
 

@@ -1,6 +1,6 @@
 //! Declares, deletes and binds exchanges and queues.
 
-use warren_membership::catalog::{
+use warren_catalog::{
     Bind, Binding, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, ExchangeKind, Owner, Refusal,
     State, Verb,
 };

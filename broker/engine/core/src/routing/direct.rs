@@ -1,7 +1,7 @@
 //! Direct exchanges: the routing key is the binding key.
 
 use rustc_hash::FxHashMap;
-use warren_membership::catalog::Destination;
+use warren_catalog::Destination;
 
 use super::targets::{Found, Targets};
 

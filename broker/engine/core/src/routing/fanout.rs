@@ -1,6 +1,6 @@
 //! Fanout exchanges: every message goes to all destinations.
 
-use warren_membership::catalog::Destination;
+use warren_catalog::Destination;
 
 use super::targets::{Found, Targets};
 

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_membership::catalog::{Destination, HashOn};
+use warren_catalog::{Destination, HashOn};
 
 use super::message::Routed;
 use super::targets::Found;

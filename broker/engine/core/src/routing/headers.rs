@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use warren_membership::catalog::{Arguments, Destination, Value};
+use warren_catalog::{Arguments, Destination, Value};
 
 use super::targets::{Found, Targets};
 

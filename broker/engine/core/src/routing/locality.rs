@@ -2,7 +2,7 @@
 //! because a change of leaders must not empty the route caches of all connections.
 
 use rustc_hash::FxHashMap;
-use warren_membership::catalog::{Change, Destination, ExchangeKind, State};
+use warren_catalog::{Change, Destination, ExchangeKind, State};
 use warren_replication::types::{NodeId, QueueId};
 
 /// This node's part in a queue. The greater is the nearer.

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
-use warren_membership::catalog::Arguments;
+use warren_catalog::Arguments;
 use warren_shard::{delay, order};
 
 use super::copies;

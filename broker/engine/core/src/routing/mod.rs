@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use warren_amqp::Properties;
-use warren_membership::catalog::{Change, State};
+use warren_catalog::{Change, State};
 use warren_replication::types::{NodeId, QueueId};
 
 use crate::ports::Routing;

@@ -3,7 +3,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-use warren_membership::catalog::Destination;
+use warren_catalog::Destination;
 
 use super::hashed::hash;
 use super::locality::Localities;

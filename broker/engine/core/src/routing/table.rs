@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use warren_amqp::Properties;
-use warren_membership::catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, State};
+use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, State};
 use warren_replication::types::QueueId;
 
 use super::direct::Direct;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
-use warren_membership::catalog::Destination;
+use warren_catalog::Destination;
 use warren_replication::types::QueueId;
 
 /// A set of destinations. Most have only one member and need no allocation.

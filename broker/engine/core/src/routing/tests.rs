@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
-use warren_membership::catalog::{
+use warren_catalog::{
     Addresses, Arguments, Bind, Binding, Command, DeclareExchange, DeclareQueue, Destination, DestinationName,
     ExchangeKind, Owner, State, Value,
 };

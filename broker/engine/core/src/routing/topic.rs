@@ -8,7 +8,7 @@
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use smallvec::SmallVec;
-use warren_membership::catalog::Destination;
+use warren_catalog::Destination;
 
 use super::targets::{Found, Targets};
 

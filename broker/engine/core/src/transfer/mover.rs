@@ -8,7 +8,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use tracing::warn;
 use warren_amqp::Properties;
-use warren_membership::catalog::{Queue, State, Value};
+use warren_catalog::{Queue, State, Value};
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::message::Message;
 use warren_replication::types::{Epoch, Offset, QueueId, Session};

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
-use warren_membership::catalog::{
+use warren_catalog::{
     Addresses, Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, State,
     Value,
 };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::{Command, Refusal};
+use warren_catalog::{Command, Refusal};
 use warren_queue_messages::Closing;
 use warren_replication::types::QueueId;
 use warren_shard::step::{Local, ToChannel};

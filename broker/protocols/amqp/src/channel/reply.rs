@@ -3,7 +3,7 @@
 use warren_amqp::{Delivery, ShortStr, basic};
 use warren_broker::direct::{self, Address};
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::{Outcome, Refusal};
+use warren_catalog::{Outcome, Refusal};
 use warren_replication::message::Message;
 
 use super::topology::AfterAgreement;

@@ -6,7 +6,7 @@ use warren_broker::arguments::from_wire;
 use warren_broker::direct::Address;
 use warren_broker::operations::{Change, Present, exchange_name, queue_name};
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::{
+use warren_catalog::{
     Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Outcome, Refusal, Verb,
 };
 use warren_queue_messages::Closing;

@@ -10,7 +10,7 @@ use tracing::{debug, warn};
 use warren_amqp::{Frame, Method, OutBuffer, Payload, ShortStr, channel, connection};
 use warren_broker::events;
 use warren_broker::ports::{Broker, ProposalError};
-use warren_membership::catalog::{Command, Owner};
+use warren_catalog::{Command, Owner};
 
 use super::Wire;
 use super::context::Agreed;

@@ -11,7 +11,7 @@ use warren_broker::history;
 use warren_broker::operations::{Access, OperationError, Operations, Routes};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::tally::Tally;
-use warren_membership::catalog::{Command, Outcome, Owner};
+use warren_catalog::{Command, Outcome, Owner};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::Message;
 use warren_replication::types::{Process, QueueId};

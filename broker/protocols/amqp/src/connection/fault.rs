@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use warren_amqp::{FrameError, MethodId, ReplyCode};
 use warren_broker::operations::OperationError;
-use warren_membership::catalog::Refusal;
+use warren_catalog::Refusal;
 
 /// An error that closes a channel. It closes the connection instead if its code demands that, or if
 /// it did not happen on a channel.

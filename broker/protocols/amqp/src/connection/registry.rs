@@ -309,7 +309,7 @@ impl Drop for ConnectionSlot {
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
     use warren_amqp::{channel, connection};
-    use warren_membership::catalog::{Command, UserLimits, VhostLimits};
+    use warren_catalog::{Command, UserLimits, VhostLimits};
 
     use super::*;
     use crate::connection::Settings;

@@ -15,7 +15,7 @@ use warren_broker::backup::{Record, Saved, decode, take};
 use warren_broker::local_channel::{LocalChannel, Outcome};
 use warren_broker::local_publish::check_alarms;
 use warren_broker::ports::Broker;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_membership::clock;
 use warren_replication::message::{Message, marked};
 use warren_replication::ranges::RangeSet;

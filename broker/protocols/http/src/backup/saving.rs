@@ -22,7 +22,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::info;
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_replication::types::{Epoch, NodeId, QueueId};
 
 use crate::access::User;
@@ -137,10 +137,7 @@ fn select(api: &Api, scope: &Scope<'_>) -> Result<Selection, ApiError> {
 }
 
 /// The queues to back up. Those of one connection end with it.
-fn wanted<'a>(
-    catalog: &'a State,
-    scope: &'a Scope<'_>,
-) -> impl Iterator<Item = (QueueId, &'a warren_membership::catalog::Queue)> {
+fn wanted<'a>(catalog: &'a State, scope: &'a Scope<'_>) -> impl Iterator<Item = (QueueId, &'a warren_catalog::Queue)> {
     let is_meant = |said: Option<&str>, name: &str| said.is_none_or(|said| said == name);
     catalog.queues().filter(move |(_, queue)| {
         queue.exclusive.is_none() && is_meant(scope.vhost, &queue.vhost) && is_meant(scope.queue, &queue.name)

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 use warren_broker::hashes;
 use warren_broker::vhosts::Metadata;
-use warren_membership::catalog::{Destination, State};
+use warren_catalog::{Destination, State};
 
 use crate::{json::shown, limits, parameters, permissions, policies};
 

@@ -11,7 +11,7 @@ use warren_broker::owned::Owned;
 use warren_broker::passwords::hash;
 use warren_broker::ports::ProposalError;
 use warren_broker::vhosts::{Metadata, with_default_type};
-use warren_membership::catalog::{
+use warren_catalog::{
     Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, ParameterKey,
     Refusal, State, TopicPermissions,
 };

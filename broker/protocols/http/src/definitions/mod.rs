@@ -22,7 +22,7 @@ use axum::response::{IntoResponse, Response};
 pub(crate) use import::current;
 use serde_json::Value;
 use warren_broker::events;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 
 use crate::access::User;
 use crate::dialect::wants_warrens;

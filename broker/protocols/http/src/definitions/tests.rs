@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use warren_broker::ports::CatalogAccess;
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 
 use super::export::export;
 use super::import::Draft;

@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use warren_broker::clients::{ChannelReport, ConnectionReport};
 use warren_broker::descriptors;
 use warren_broker::tally::Tally;
-use warren_membership::catalog::State;
+use warren_catalog::State;
 use warren_shard::step::QueueStatus;
 
 use super::Labels;

@@ -1,7 +1,7 @@
 //! Explains which policy applies to a queue, why, and what the resulting plan is.
 
-use warren_membership::catalog::policies::Policies;
-use warren_membership::catalog::{Pattern, Queue};
+use warren_catalog::policies::Policies;
+use warren_catalog::{Pattern, Queue};
 use warren_policy::{Clients, DelayedRetry, FailBack, Link, Plan, Policy, QueueType};
 
 use crate::model::Explanation;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use figment::value::Value;
 use warren_amqp::uri::Uri;
+use warren_catalog::Pattern;
 use warren_config::{Place, Problem, SourceError, SourceFile, list, mended, take};
-use warren_membership::catalog::Pattern;
 use warren_policy::{Link, Policy, PolicyError, PolicySource, idle};
 
 /// The content of a policy file.

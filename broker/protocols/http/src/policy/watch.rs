@@ -22,8 +22,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use warren_broker::events;
 use warren_broker::ports::ProposalError;
+use warren_catalog::{Command, Refusal, State};
 use warren_config::{SourceError, read_text};
-use warren_membership::catalog::{Command, Refusal, State};
 use warren_policy::Policy;
 
 use super::{PolicyFile, PolicyFileError, advice, file};

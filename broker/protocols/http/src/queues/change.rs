@@ -6,7 +6,7 @@ use axum::http::{StatusCode, Uri};
 use warren_broker::local_channel::{Gone, LocalChannel};
 use warren_broker::operations::{Operations, Present, queue_name};
 use warren_broker::ports::ProposalError;
-use warren_membership::catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};
+use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};
 use warren_queue_messages::Closing;
 use warren_replication::types::QueueId;
 

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use warren_membership::catalog::{Queue, State};
+use warren_catalog::{Queue, State};
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::QueueStatus;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_membership::catalog::{Queue, State, Takeover};
+use warren_catalog::{Queue, State, Takeover};
 use warren_policy::{Placement, Replicas};
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
 use warren_shard::step::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer};

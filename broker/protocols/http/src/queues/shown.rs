@@ -1,7 +1,7 @@
 //! The fields that a queue has in RabbitMQ's API, besides Warren's own.
 
 use serde_json::{Map, Value, json};
-use warren_membership::catalog::{Queue, State};
+use warren_catalog::{Queue, State};
 use warren_policy::{Placement, QueueType};
 use warren_replication::types::{NodeId, Process};
 use warren_shard::step::QueueStatus;

@@ -10,9 +10,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_broker::{events, standby};
-use warren_membership::catalog::{
-    Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, Queue, State,
-};
+use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, Queue, State};
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 
 use super::remote::{decode, encode};

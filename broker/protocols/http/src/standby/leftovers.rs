@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_membership::catalog::{Command, State};
+use warren_catalog::{Command, State};
 use warren_replication::types::QueueId;
 
 use super::conflict;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_broker::standby::{Role, key};
-use warren_membership::catalog::{Command, State};
+use warren_catalog::{Command, State};
 
 use super::conflict;
 use super::remote::Remote;

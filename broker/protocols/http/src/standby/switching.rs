@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State as Shared;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_membership::catalog::Addresses;
+use warren_catalog::Addresses;
 
 use super::progress::{Overall, overall};
 use super::remote::Remote;

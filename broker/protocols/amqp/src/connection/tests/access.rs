@@ -1,7 +1,7 @@
 //! Permissions.
 
 use warren_amqp::{Method, exchange, queue};
-use warren_membership::catalog::{Command, Pattern, Permissions, TopicPermissions};
+use warren_catalog::{Command, Pattern, Permissions, TopicPermissions};
 
 use super::super::testing::{Client, Node, short};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_amqp::{FieldTable, Method, PropertiesBuilder, Value, basic, queue};
-use warren_membership::catalog::Command;
+use warren_catalog::Command;
 use warren_policy::PolicySource;
 use warren_shard::step::Local;
 

@@ -1,7 +1,7 @@
 //! Exchanges, queues, bindings, permissions.
 
 use warren_amqp::{FieldTable, Method, Value, basic, exchange, queue};
-use warren_membership::catalog::{Command, Pattern, Permissions};
+use warren_catalog::{Command, Pattern, Permissions};
 
 use super::super::testing::{Node, short};
 use super::NO_PROPERTIES;

@@ -4,7 +4,7 @@ use warren_policy::Synchronization;
 use warren_replication::types::LogEnd;
 
 use super::*;
-use crate::catalog::unclean_elections;
+use crate::unclean_elections;
 
 fn world(mirror: Mirror) -> (World, QueueId) {
     let mut world = World::of(3);

@@ -5,8 +5,8 @@ use proptest::test_runner::RngSeed;
 use warren_policy::{FailBack, Group};
 
 use super::*;
-use crate::catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
-use crate::raft::snapshots::pack;
+use crate::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
+use crate::snapshot;
 
 const USER: &str = "shared-user";
 
@@ -176,7 +176,7 @@ proptest! {
         assert_has_everything(&world.state, "tenant");
         world.ok(Command::DeleteVhost { name: "tenant".into() });
         assert_same_content(&world.state, &before);
-        prop_assert!(!mentions(&pack(&world.state).unwrap(), "tenant"));
+        prop_assert!(!mentions(&snapshot::encode(&world.state).unwrap(), "tenant"));
         prop_assert_eq!(world.state.check_invariants(), Ok(()));
     }
 }

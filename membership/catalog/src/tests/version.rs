@@ -4,7 +4,7 @@ use warren_policy::DelayedRetry;
 
 use super::*;
 use crate::controller::{View, decide};
-use crate::raft::snapshots::{pack, unpack};
+use crate::snapshot;
 
 #[test]
 fn the_version_is_raised_when_all_nodes_can_read_it_and_stays() {
@@ -26,18 +26,18 @@ fn the_version_is_raised_when_all_nodes_can_read_it_and_stays() {
 #[test]
 fn the_layout_of_snapshots_changes_with_the_version() {
     let mut world = World::of(3);
-    let first = pack(&world.state).unwrap();
+    let first = snapshot::encode(&world.state).unwrap();
     assert_eq!(first[0], 1);
-    assert_eq!(unpack(&first).unwrap(), world.state);
+    assert_eq!(snapshot::decode(&first).unwrap(), world.state);
 
     world.ok(Command::RaiseVersion { to: 1 });
     let id = world.declare(durable("q"));
     world.elect(&live(&[1, 2, 3]), &[]);
     let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
     world.ok(Command::ForceElection { queue: id, epoch, version });
-    let second = pack(&world.state).unwrap();
+    let second = snapshot::encode(&world.state).unwrap();
     assert_eq!(second[0], 2);
-    let read = unpack(&second).unwrap();
+    let read = snapshot::decode(&second).unwrap();
     assert_eq!(read, world.state);
     assert!(read.version() == 1 && read.queue(id).unwrap().forced);
 }
@@ -115,7 +115,7 @@ fn a_stored_index_is_not_believed() {
     world.declare(durable("q"));
     let stored = State { index: Default::default(), ..world.state.clone() };
     assert_ne!(stored, world.state);
-    assert_eq!(unpack(&pack(&stored).unwrap()).unwrap(), world.state);
+    assert_eq!(snapshot::decode(&snapshot::encode(&stored).unwrap()).unwrap(), world.state);
 }
 
 /// Nodes that only vote get no copies of queues, from the version on in which all nodes know of them.

@@ -84,12 +84,12 @@ fn what_the_first_version_refused_is_said_otherwise() {
     let mut world = World::of(3);
     let asked = with("x-queue-leader-locator", Value::text("least-leaders"));
     assert!(world.refused(Command::DeclareQueue(asked.clone())).contains("invalid_queue_locator_arg"));
-    let said = asked.in_first_words();
+    let said = asked.with_compatible_locator();
     assert_eq!(said, with("x-queue-leader-locator", Value::text("balanced")));
     world.declare(said);
     let mut stream = with("x-queue-leader-locator", Value::text("least-leaders"));
     stream.arguments.insert("x-queue-type".into(), Value::text("stream"));
-    assert_eq!(stream.clone().in_first_words(), stream, "it was always taken, and is kept so");
+    assert_eq!(stream.clone().with_compatible_locator(), stream, "it was always taken, and is kept so");
 }
 
 #[test]

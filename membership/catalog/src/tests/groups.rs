@@ -4,7 +4,7 @@ use warren_policy::{Clients, FailBack, Group, PrimaryBackup, Synchronization};
 use warren_replication::types::Durability;
 
 use super::*;
-use crate::catalog::next_reconfiguration;
+use crate::next_reconfiguration;
 
 pub(super) fn pair(fail_back: FailBack) -> Policy {
     let nodes = ["b", "c"].map(str::to_owned).to_vec();

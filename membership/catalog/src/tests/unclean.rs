@@ -4,7 +4,7 @@ use warren_policy::{Clients, FailBack, Group, PrimaryBackup, Synchronization};
 use warren_replication::types::{Damage, Durability, Epoch, Index, Lag, LogEnd, Offset, Position};
 
 use super::*;
-use crate::catalog::{next_handovers, next_reconfiguration, unclean_elections};
+use crate::{next_handovers, next_reconfiguration, unclean_elections};
 
 const MAX_LAG: Lag = Lag { messages: 10, bytes: 1_000, micros: 1_000_000 };
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::next_reconfiguration;
+use crate::next_reconfiguration;
 
 /// A random command. Its small numbers are resolved against the state at the time it is applied.
 #[derive(Clone, Debug)]

@@ -115,7 +115,8 @@ impl DeclareQueue {
     /// accept. Every node must get the same result from a command, during an upgrade and also when
     /// it applies old log entries again. So the catalog must go on refusing what it has ever
     /// refused.
-    pub(crate) fn in_first_words(mut self) -> Self {
+    #[must_use]
+    pub fn with_compatible_locator(mut self) -> Self {
         if !streams::is_stream(&self.arguments)
             && let Some(locator) = self.arguments.get_mut("x-queue-leader-locator")
             && locator.as_str() == Some("least-leaders")

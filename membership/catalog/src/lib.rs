@@ -1,6 +1,6 @@
 //! The catalog: the state that the cluster agrees on. This is a pure state machine: the same
 //! commands in the same order give the same state on every node. It uses no clock, no random
-//! numbers and no unordered iteration. Raft, storage and the lease are elsewhere.
+//! numbers and no unordered iteration. Raft, storage and leases are in `warren-membership`.
 //!
 //! - `command.rs`: the commands and their outcomes; `refusal.rs`: why a command is refused
 //! - `nodes.rs`: the nodes of the cluster
@@ -18,7 +18,10 @@
 //!   finds the policies of a queue fast among thousands
 //! - `reconfigure.rs`: moves a queue to the replicas that its plan wants
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
-//! - `alone.rs`: recovery from one disk when the majority is lost for good
+//! - `placement.rs`: which nodes a queue should live on
+//! - `controller.rs`: the commands that follow from node failures
+//! - `recovery.rs`: recovery from one disk after a permanent loss of the majority
+//! - `snapshot.rs`: the encoding of the whole state
 //! - `version.rs`: which features all nodes support
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,11 +30,11 @@ use serde::{Deserialize, Serialize};
 use warren_policy::Group;
 use warren_replication::types::{Member, NodeId, QueueId};
 
-pub mod alone;
 mod apply;
 mod arguments;
 mod bindings;
 pub mod command;
+pub mod controller;
 mod deduplication;
 mod groups;
 mod handover;
@@ -42,15 +45,18 @@ pub mod limits;
 pub mod nodes;
 pub mod parameters;
 pub mod pattern;
+pub mod placement;
 pub mod policies;
 pub mod queues;
 mod reads;
 mod reconfigure;
+pub mod recovery;
 pub mod refusal;
 mod replication;
 mod retries;
 mod sharing;
 mod shortlist;
+pub mod snapshot;
 pub mod streams;
 mod synchronization;
 pub mod topology;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalog::next_reconfiguration;
+use crate::next_reconfiguration;
 
 fn apply(world: &mut World, revision: u64, policies: Vec<Policy>) {
     world.ok(Command::ApplyPolicies { revision, policies });

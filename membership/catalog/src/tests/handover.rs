@@ -4,7 +4,7 @@ use warren_policy::Leaders;
 use warren_replication::types::Epoch;
 
 use super::*;
-use crate::catalog::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
+use crate::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
 
 fn set(nodes: &[u64]) -> BTreeSet<Process> {
     live(nodes).into_iter().collect()

@@ -1,4 +1,4 @@
-//! Recovers the catalog of a cluster that has lost its majority for good, from the disk of one
+//! Recovers the catalog of a cluster that has permanently lost its majority, from the disk of one
 //! node. This changes the state of a stopped node directly and not by a command, since no majority
 //! is left to agree on one.
 
@@ -36,7 +36,7 @@ impl State {
     /// Makes this disk the only one of a new cluster with that id. Every queue gets its leader by
     /// an unclean election (§6.3), so that operators are told what may be missing. `stored` returns
     /// the last epoch that the disk's copy of a queue knows, if there is a copy.
-    pub(crate) fn leave_alone(
+    pub fn recover_from_disk(
         &mut self,
         disk: Member,
         cluster: String,

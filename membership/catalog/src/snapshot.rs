@@ -1,0 +1,46 @@
+//! The encoding of a whole catalog, as stored on disk and sent to nodes that are far behind.
+
+use crate::State;
+
+/// This byte, then the state in postcard.
+const FORMAT_1: u8 = 1;
+/// The same, followed by the parts of the state that exist since cluster version 1.
+const FORMAT_2: u8 = 2;
+
+/// Why a snapshot cannot be encoded or decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// The snapshot is empty, or a newer version wrote it.
+    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} and {FORMAT_2}")]
+    UnknownFormat(Option<u8>),
+    /// The data does not match its format.
+    #[error(transparent)]
+    Encoding(#[from] postcard::Error),
+}
+
+/// Encodes the state in the oldest format that can hold it.
+///
+/// # Errors
+/// If serialization fails.
+pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
+    Ok(match state.since_one() {
+        Some(since_one) => postcard::to_stdvec(&(FORMAT_2, state, since_one))?,
+        None => postcard::to_stdvec(&(FORMAT_1, state))?,
+    })
+}
+
+/// Decodes a snapshot and rebuilds its indexes.
+///
+/// # Errors
+/// If the format is unknown or the data is corrupt.
+pub fn decode(data: &[u8]) -> Result<State, SnapshotError> {
+    let state = match data.split_first() {
+        Some((&FORMAT_1, state)) => postcard::from_bytes::<State>(state)?,
+        Some((&FORMAT_2, both)) => {
+            let (state, since_one): (State, _) = postcard::from_bytes(both)?;
+            state.with(since_one)
+        }
+        other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
+    };
+    Ok(state.indexed())
+}
