@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use warren_config::{AlarmConfig, Config, Share};
-use warren_http::Resources;
+use warren_http_client::model::Resources;
 use warren_membership::Membership;
 use warren_trust::Trust;
 

@@ -18,7 +18,7 @@ mod saving;
 
 use std::path::PathBuf;
 
-use warren_http::client::ClientError;
+use warren_http_client::ClientError;
 
 pub use manifest::{Manifest, Scope};
 pub use place::{Source, Target};

@@ -7,8 +7,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
 use warren_broker::backup::{Record, decode, take};
-use warren_http::client::{Client, ClientError, encode};
-use warren_http::model::{Imported, Restored};
+use warren_http_client::model::{Imported, Restored};
+use warren_http_client::{Client, ClientError, encode};
 use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
 

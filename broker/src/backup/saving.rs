@@ -6,8 +6,8 @@ use std::io::Read;
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_http::client::Client;
-use warren_http::model::{BackupPlan, PlannedQueue};
+use warren_http_client::Client;
+use warren_http_client::model::{BackupPlan, PlannedQueue};
 use warren_replication::plural;
 
 use super::BackupError;

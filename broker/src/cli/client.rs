@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use warren_config::Secret;
-use warren_http::client;
-pub use warren_http::client::{Client, ClientError, encode};
+use warren_http_client as client;
+pub use warren_http_client::{Client, ClientError, encode};
 
 /// Which node to ask, and as whom.
 #[derive(Clone, Debug, clap::Args)]

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::Value;
-use warren_http::model::{Imported, Remark};
+use warren_http_client::model::{Imported, Remark};
 use warren_replication::plural;
 
 use super::client::{Ask, ClientError, encode};

@@ -26,7 +26,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         (Some(connection), _) => format!("/api/connections/{}", encode(connection)),
         (None, user) => format!("/api/connections/username/{}", encode(user.as_deref().unwrap_or_default())),
     };
-    Client::new(&args.target).delete_because(&path, &args.reason)?;
+    Client::new(&args.target).delete_with_reason(&path, &args.reason)?;
     output::say("disconnected")?;
     Ok(ExitCode::SUCCESS)
 }

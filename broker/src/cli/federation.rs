@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::{Map, Value};
-use warren_http::model::LinkRow;
+use warren_http_client::model::LinkRow;
 use warren_links::UPSTREAM;
 
 use super::client::{Client, Target, text_or_file};

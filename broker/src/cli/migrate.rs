@@ -11,8 +11,8 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use warren_amqp::uri::Uri;
-use warren_http::client;
-use warren_http::model::ClusterView;
+use warren_http_client as client;
+use warren_http_client::model::ClusterView;
 use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};

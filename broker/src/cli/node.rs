@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use warren_config::Period;
-use warren_http::model::DrainView;
+use warren_http_client::model::DrainView;
 use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};

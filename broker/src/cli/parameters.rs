@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::Value;
-use warren_http::model::{ParameterRow, ParameterValue};
+use warren_http_client::model::{ParameterRow, ParameterValue};
 
 use super::client::{Client, Target, encode, text_or_file};
 use super::{CliError, output};

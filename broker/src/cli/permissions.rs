@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use warren_http::model::{PermissionsView, PutTopics, TopicsView};
+use warren_http_client::model::{PermissionsView, PutTopics, TopicsView};
 
 use super::client::{Ask, encode};
 use super::{CliError, output};

@@ -8,10 +8,10 @@ use clap::Subcommand;
 use serde::Serialize;
 use warren_catalog::policies::Policies;
 use warren_config::{Period, read_text};
-use warren_http::model::{
+use warren_http::policy::{self, PolicyFile, PolicyFileError};
+use warren_http_client::model::{
     Change, ClusterView, Explanation, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText, QueueRow,
 };
-use warren_http::policy::{self, PolicyFile, PolicyFileError};
 use warren_policy::QueueType;
 use warren_replication::plural;
 
@@ -158,7 +158,7 @@ impl Checked {
         notes.extend(policy::ties(&policies));
         let mut warnings = policy::warnings(&policies);
         // Without a cluster, these warnings are left out; that is no error.
-        if let Ok(cluster) = Client::impatient(target, GLANCE).get::<ClusterView>("/api/nodes", &[]) {
+        if let Ok(cluster) = Client::with_timeout(target, GLANCE).get::<ClusterView>("/api/nodes", &[]) {
             let nodes: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
             warnings.extend(policy::strangers(&policies, &nodes));
         }

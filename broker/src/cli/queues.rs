@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use warren_config::Period;
-use warren_http::model::{LagRow, MoveRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
+use warren_http_client::model::{LagRow, MoveRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
 use warren_replication::plural;
 
 use super::client::{Client, Target, encode};

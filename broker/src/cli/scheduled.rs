@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use chrono::DateTime;
 use clap::Subcommand;
 use warren_config::Period;
-use warren_http::model::{Rescheduling, ScheduledPage, ScheduledRow};
+use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 
 use super::client::{Client, Target, encode};
 use super::{CliError, output};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::{Map, Value};
 use warren_amqp::uri::Uri;
-use warren_http::model::LinkRow;
+use warren_http_client::model::LinkRow;
 use warren_links::SHOVEL;
 
 use super::client::{Client, Target, text_or_file};

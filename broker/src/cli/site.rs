@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use warren_http::model::SitesView;
+use warren_http_client::model::SitesView;
 use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 use warren_config::Secret;
-use warren_http::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
+use warren_http_client::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 use warren_replication::plural;
 
 use super::client::{Ask, Client, secret_file};
@@ -59,7 +59,7 @@ const STANDBY: &str = "/api/standby";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let client = Client::impatient(&args.target, PATIENCE);
+    let client = Client::with_timeout(&args.target, PATIENCE);
     match args.action.clone() {
         Action::Follow { nodes, their_username, their_password_file, their_authorities, discard, own_policies } => {
             let access = SiteAccess {

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
-use warren_http::model::{ClusterView, NodeRow};
+use warren_http_client::model::{ClusterView, NodeRow};
 use warren_replication::plural;
 
 use super::client::{Client, Target};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_config::Secret;
-use warren_http::model::{PutUser, UserRow};
+use warren_http_client::model::{PutUser, UserRow};
 
 use super::client::{Ask, encode, secret_file};
 use super::limit::Limit;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::{Value, json};
-use warren_http::model::VhostRow;
+use warren_http_client::model::VhostRow;
 
 use super::client::{Ask, encode};
 use super::limit::Limit;

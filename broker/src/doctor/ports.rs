@@ -7,8 +7,8 @@ use std::time::Duration;
 use procfs::net::TcpState;
 use procfs::process::{FDTarget, all_processes};
 use warren_config::{Config, Secret};
-use warren_http::client::{Client, ClientError, Target};
-use warren_http::model::HealthView;
+use warren_http_client::model::HealthView;
+use warren_http_client::{Client, ClientError, Target};
 use warren_replication::plural;
 
 use super::Finding;
@@ -87,7 +87,7 @@ fn serving(config: &Config) -> Option<String> {
         username: String::new(),
         password: Secret::default(),
     };
-    match Client::impatient(target, PATIENCE).get::<HealthView>("/health", &[]) {
+    match Client::with_timeout(target, PATIENCE).get::<HealthView>("/health", &[]) {
         Ok(health) => Some(health.node),
         // A node that does not serve yet says its name first.
         Err(ClientError::Refused { status: 503, .. }) => Some(config.node.name.clone()),

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use warren_http::DRILLS;
-use warren_http::model::{DrillRecord, DrillRun, Mark, Watch};
+use warren_http_client::model::DRILLS;
+use warren_http_client::model::{DrillRecord, DrillRun, Mark, Watch};
 
 use super::{DrillError, Plan, Report};
 
@@ -101,7 +101,7 @@ impl Journal {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_http::model::Moment;
+    use warren_http_client::model::Moment;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! replica that trailed the leader, or that was not known to have everything, may lose messages
 //! (docs/REPLICATION.md §6.3).
 
-use warren_http::model::UncleanRow;
+use warren_http_client::model::UncleanRow;
 use warren_replication::plural;
 
 use crate::load::Missing;

@@ -24,12 +24,12 @@ pub use plan::{Consume, Plan, Roles, Step, Who};
 pub use repeat::{Figure, Repeated};
 pub use report::Report;
 pub use run::{Drill, roles};
-pub use warren_http::model::{Mark, Moment, Watch};
+pub use warren_http_client::model::{Mark, Moment, Watch};
 
 use std::time::Duration;
 
 use warren_amqp::uri::Uri;
-use warren_http::model::QueueRow;
+use warren_http_client::model::QueueRow;
 
 use crate::load::LoadError;
 

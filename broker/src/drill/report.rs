@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use warren_http::model::UncleanRow;
+use warren_http_client::model::UncleanRow;
 use warren_replication::plural;
 
 use super::Watch;

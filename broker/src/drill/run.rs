@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use warren_amqp::Value;
 use warren_amqp::uri::Uri;
-use warren_http::model::{QueueRow, UncleanRow};
+use warren_http_client::model::{QueueRow, UncleanRow};
 use warren_replication::plural;
 
 use super::idle::{self, Idle};

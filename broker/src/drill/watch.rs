@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use warren_http::model::{Mark, Moment, Watch};
+use warren_http_client::model::{Mark, Moment, Watch};
 
 use super::Journal;
 use crate::load::Shared;

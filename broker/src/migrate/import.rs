@@ -2,7 +2,7 @@
 //! limits, which might otherwise stop the migration itself.
 
 use serde_json::{Value, json};
-use warren_http::model::{Imported, Remark, UserRow};
+use warren_http_client::model::{Imported, Remark, UserRow};
 
 use super::{MigrateError, Problems};
 use crate::cli::client::{Client, ClientError, encode};

@@ -10,7 +10,7 @@ pub const COMPONENT: &str = "standby";
 /// What a site does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Role {
+enum Role {
     /// It serves clients.
     #[default]
     Active,

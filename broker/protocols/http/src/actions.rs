@@ -6,10 +6,10 @@ use axum::extract::{Path, State as Shared};
 use axum::http::StatusCode;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, Refusal, State};
+use warren_http_client::model::QueueAction;
 use warren_replication::types::Process;
 
 use super::access::User;
-use super::model::QueueAction;
 use super::{Api, ApiError, body};
 
 /// Performs the `action` of the body.

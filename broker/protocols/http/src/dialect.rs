@@ -8,9 +8,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use warren_config::Dialect;
+use warren_http_client::model::WARREN_JSON;
 
 use super::fields::Query;
-use super::model::WARREN_JSON;
 use super::{Api, ApiError};
 
 /// The methods and the paths below `/api/` that 0.1.0 had. `*` stands for a name.

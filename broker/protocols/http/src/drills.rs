@@ -13,9 +13,9 @@ use axum::extract::{Path as Named, State as Shared};
 use axum::http::StatusCode;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
+use warren_http_client::model::{DRILLS, DrillRecord, DrillRow, DrillRun, DrillsView};
 
-use super::model::{DrillRecord, DrillRow, DrillRun, DrillsView};
-use super::{Api, ApiError, DRILLS};
+use super::{Api, ApiError};
 
 /// How long a drill may take to begin.
 const PATIENCE: Duration = Duration::from_secs(10);

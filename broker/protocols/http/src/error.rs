@@ -10,7 +10,7 @@ use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 
-use super::model::ErrorBody;
+use warren_http_client::model::ErrorBody;
 
 /// Why a request was refused or failed.
 #[derive(Clone, Debug)]

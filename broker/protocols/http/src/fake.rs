@@ -22,13 +22,13 @@ use warren_broker::shard::ScheduledMessage;
 use warren_broker::tally::{ExchangeTallies, Tallies, Tally};
 use warren_broker::traces::Noted;
 use warren_catalog::{Addresses, Command, Outcome, State};
+use warren_http_client::model::NodeRow;
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_membership::Usage;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId, RemoteQueue};
 use warren_shard::step::{Local, QueueStatus, Totals};
 use warren_store::CommitStats;
 
-use super::model::NodeRow;
 use super::{Answer, Certificate, Client, CloseReason, Cluster, Numbers, Resources};
 
 pub(crate) struct FakeCluster {

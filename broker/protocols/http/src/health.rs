@@ -9,11 +9,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use chrono::DateTime;
 use serde_json::{Value, json};
+use warren_http_client::model::{HealthView, NodeRow};
 use warren_policy::Placement;
 use warren_replication::types::NodeId;
 
 use super::access::User;
-use super::model::{HealthView, NodeRow};
 use super::{Api, ApiError};
 
 /// Whether the node serves clients.

@@ -7,10 +7,10 @@ use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use serde::Deserialize;
 use warren_catalog::{self as catalog, Command, Move, Node, State};
+use warren_http_client::model::{DrainView, MoveRow};
 use warren_replication::types::{NodeId, QueueId};
 
 use super::access::User;
-use super::model::{DrainView, MoveRow};
 use super::queues::node_name;
 use super::{Api, ApiError};
 

@@ -22,7 +22,6 @@
 //! - `figures.rs`, `sampler.rs`, `history.rs`: what a node measures, over time; `rates.rs`: the same of clients
 //! - `definitions`: export and import of definitions; `policy`: policy files; `backup`: messages for
 //!   backups, and back again; `standby`: a site that follows another one
-//! - `model` and `client.rs`: for programs that use the API, such as the `warren` commands
 
 mod about;
 mod access;
@@ -32,7 +31,6 @@ mod authentication;
 mod backup;
 mod bindings;
 mod body_limit;
-pub mod client;
 mod clients;
 mod cluster_checks;
 mod common;
@@ -57,7 +55,6 @@ mod listing;
 mod local;
 mod messages;
 mod metrics;
-pub mod model;
 mod nodes;
 mod operations;
 mod overview;
@@ -110,6 +107,7 @@ use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::tally::Tally;
 use warren_broker::traces::Noted;
 use warren_config::{Dialect, Network};
+use warren_http_client::model::{NodeRow, Resources};
 use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_replication::types::{NodeId, Process, QueueId, RemoteQueue};
 use warren_shard::step::QueueStatus;
@@ -121,8 +119,6 @@ use health::well;
 pub use listener::Encryption;
 use listener::{Caller, admit, connections};
 use local::Nodes;
-use model::NodeRow;
-pub use model::Resources;
 use proxies::Proxies;
 use queues::Listings;
 use rates::Rates;
@@ -345,9 +341,6 @@ impl Api {
         }
     }
 }
-
-/// Where drills keep their records, in the folder of a test cluster.
-pub const DRILLS: &str = "drills";
 
 /// Limit on concurrent connections while the node starts.
 const WHILE_STARTING: usize = 8;

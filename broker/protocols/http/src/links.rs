@@ -11,6 +11,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use serde_json::Value;
 use warren_amqp::uri::Uri;
+use warren_http_client::model::LinkRow;
 use warren_links::{From, Kind, LinkKey, LinkPlan, SHOVEL, Snapshot, To};
 
 use super::access::User;
@@ -18,7 +19,6 @@ use super::fields::Query;
 use super::health::date;
 use super::listing::Listing;
 use super::local::{Told, ask_all, send_all};
-use super::model::LinkRow;
 use super::{Api, ApiError, parameters};
 
 /// The path at which a node reports the links that it runs.

@@ -24,13 +24,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_rustls::server::TlsStream;
+use warren_http_client::IDLE_TIMEOUT;
 
 use super::page::FORWARDED_PROTO;
 use super::{ApiError, body_limit};
 
-/// A connection is closed if nothing goes over it for this long. No request waits as long for the first
-/// octet of its response.
-pub(super) const SILENCE: Duration = Duration::from_secs(5 * 60);
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection: a handshake record.
@@ -179,7 +177,7 @@ enum Stream {
 
 impl Connection {
     fn new(stream: Stream, place: Option<OwnedSemaphorePermit>) -> Self {
-        Self { stream, silent: Box::pin(sleep(SILENCE)), _place: place }
+        Self { stream, silent: Box::pin(sleep(IDLE_TIMEOUT)), _place: place }
     }
 }
 
@@ -187,7 +185,7 @@ impl Connection {
     /// A long response may take as long as it wants while its client reads it.
     fn sent(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.silent.as_mut().reset(Instant::now() + SILENCE);
+            self.silent.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }
         written
     }
@@ -200,7 +198,7 @@ impl AsyncRead for Connection {
             Stream::Encrypted(stream) => Pin::new(stream).poll_read(context, into),
         };
         if read.is_ready() {
-            self.silent.as_mut().reset(Instant::now() + SILENCE);
+            self.silent.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
             return read;
         }
         self.silent.as_mut().poll(context).map(|()| Err(ErrorKind::TimedOut.into()))
@@ -282,6 +280,6 @@ mod tests {
         tokio::time::pause();
         let asked = Instant::now();
         assert_eq!(taken.read_u8().await.unwrap_err().kind(), ErrorKind::TimedOut);
-        assert!(asked.elapsed() >= SILENCE - Duration::from_secs(1));
+        assert!(asked.elapsed() >= IDLE_TIMEOUT - Duration::from_secs(1));
     }
 }

@@ -26,10 +26,11 @@ use tonic::Status;
 use tonic::service::Routes;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
+use warren_http_client::IDLE_TIMEOUT;
 use warren_replication::types::NodeId;
 use warren_trust::{Peer, Trust, dialer};
 
-use super::listener::{Caller, SILENCE};
+use super::listener::Caller;
 use super::{Api, links, queues};
 
 /// Paths with this prefix are for the other nodes.
@@ -237,7 +238,7 @@ impl Nodes {
             return Err(silent(&format_args!("status {}", answer.status())));
         }
         let mut pieces = answer.into_body().into_data_stream();
-        while let Some(piece) = timeout(SILENCE, pieces.next()).await.map_err(|_| late(SILENCE))? {
+        while let Some(piece) = timeout(IDLE_TIMEOUT, pieces.next()).await.map_err(|_| late(IDLE_TIMEOUT))? {
             if to.send(Ok(piece.map_err(|error| silent(&error))?)).await.is_err() {
                 break;
             }

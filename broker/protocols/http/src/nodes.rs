@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
 use warren_catalog::Node;
+use warren_http_client::model::{ClusterView, NodeRow};
 
 use super::access::User;
 use super::dialect::wants_objects;
@@ -14,7 +15,6 @@ use super::figures::{self, Figures};
 use super::history::{self, Span};
 use super::listing::Listing;
 use super::local::ask_all;
-use super::model::{ClusterView, NodeRow};
 use super::overview::{self, Reports};
 use super::{Api, ApiError, auth_mechanisms, queues, reach};
 

@@ -9,6 +9,7 @@ use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::descriptors;
+use warren_http_client::model::{LocalQueue, QueueStats, Resources};
 use warren_replication::types::{Process, QueueId};
 
 use super::access::User;
@@ -18,7 +19,6 @@ use super::figures::{self, Figures};
 use super::history::{self, Samples, Span};
 use super::listing::Listing;
 use super::local::ask_all;
-use super::model::{LocalQueue, QueueStats, Resources};
 use super::{Api, ApiError, Numbers, clients, exchanges, parameters, queues};
 
 /// The path at which a node reports on itself.

@@ -13,12 +13,12 @@ use serde_json::{Map, Value, json};
 use warren_broker::ports::ProposalError;
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 use warren_catalog::{Command, ParameterKey, Queue, Refusal, State};
+use warren_http_client::model::PolicyDiff;
 use warren_policy::Policy;
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};
 use super::listing::Listing;
-use super::model::PolicyDiff;
 use super::{Api, ApiError, policy, policy_file};
 
 /// The component of the parameters that hold policies as they were written.

@@ -11,16 +11,16 @@ use serde::Deserialize;
 use warren_broker::{sites, standby};
 use warren_catalog::policies::Policies;
 use warren_catalog::{Command, Node, State};
+use warren_http_client::model::{
+    Change, Explanation, HealthView, MovePrimary, PlanDiff, PoliciesApplied, PoliciesView, PolicyDiff, PolicyRow,
+    PolicyText,
+};
 use warren_policy::{Group, Leaders, Link, Mode, Policy, Prepared, QueueType, Synchronization};
 use warren_replication::types::Durability;
 
 use super::access::User;
 use super::dialect::wants_objects;
 use super::listing::Listing;
-use super::model::{
-    Change, Explanation, HealthView, MovePrimary, PlanDiff, PoliciesApplied, PoliciesView, PolicyDiff, PolicyRow,
-    PolicyText,
-};
 use super::{Api, ApiError, policies, queues};
 use crate::policy;
 

@@ -7,11 +7,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use warren_broker::redrive::{Redrive, Redriven, run};
 use warren_catalog::Refusal;
+use warren_http_client::model::RedriveRow;
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may};
 use super::messages::{gone, queue, refused};
-use super::model::RedriveRow;
 use super::{Api, ApiError};
 
 /// Fields of the body.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use warren_http_client::model::{Count, QueueStats, Rates};
 use warren_policy::QueueType;
 use warren_replication::types::{Process, QueueId};
 use warren_shard::step::{Discard, QueueStatus, Totals};
@@ -14,7 +15,6 @@ use warren_shard::step::{Discard, QueueStatus, Totals};
 use super::Cluster;
 use super::figures::{self, Figures};
 use super::history::{self, Samples, Series, Span};
-use super::model::{Count, QueueStats, Rates};
 
 /// The time between two readings, over which rates are measured.
 const PERIOD: Duration = Duration::from_secs(history::PERIOD);

@@ -12,13 +12,13 @@ use warren_broker::local_channel::Outcome;
 use warren_broker::local_publish::{Publish, Published};
 use warren_broker::shard::ScheduledMessage;
 use warren_catalog::Verb;
+use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::{delay, order};
 
 use super::access::{User, refusal};
 use super::fields::{Field, Kind, Query, may};
 use super::local::{DOWN, ask_each};
-use super::model::{Rescheduling, ScheduledPage, ScheduledRow};
 use super::{Api, ApiError, body, messages};
 
 /// The path at which the leader of a waiting room lists its messages.

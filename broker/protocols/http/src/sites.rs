@@ -6,11 +6,11 @@ use axum::extract::{Path, State as Shared};
 use warren_amqp::uri::Uri;
 use warren_broker::sites;
 use warren_catalog::Command;
+use warren_http_client::model::{Outbound, QueueRow, SiteRow, SitesView};
 use warren_links::Kind;
 use warren_policy::{Link, Scope};
 
 use super::access::User;
-use super::model::{Outbound, QueueRow, SiteRow, SitesView};
 use super::{Api, ApiError, links, queues};
 
 /// All other sites, with links and waiting messages in both directions.
@@ -50,7 +50,7 @@ pub(super) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
         }
     }
     for row in &mut sites {
-        let from_there = |link: &&super::model::LinkRow| {
+        let from_there = |link: &&warren_http_client::model::LinkRow| {
             link.vhost == row.vhost && link.upstream.as_deref() == Some(row.site.as_str())
         };
         row.inbound = links.iter().filter(from_there).cloned().collect();

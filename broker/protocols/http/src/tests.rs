@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
+use warren_http_client::{Client, ClientError, Target};
 use warren_replication::types::QueueId;
 use warren_shard::step::Totals;
 use warren_trust::Trust;
 
 use super::Management;
 use super::fake::{self, FakeCluster};
-use crate::client::{Client, ClientError, Target};
 
 struct Served {
     cluster: Arc<FakeCluster>,

@@ -11,12 +11,12 @@ use axum::extract::State as Shared;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use warren_catalog::State;
+use warren_http_client::model::NodeRow;
 use warren_policy::Policy;
 use warren_replication::types::{NodeId, QueueId};
 
 use super::access::User;
 use super::local::ask_all;
-use super::model::NodeRow;
 use super::queues::node_name;
 use super::{Api, Cluster};
 

@@ -5,10 +5,10 @@ use axum::Json;
 use axum::extract::State as Shared;
 use serde::Serialize;
 use warren_catalog::Queue;
+use warren_http_client::model::LinkRow;
 use warren_links::Condition;
 
 use super::access::User;
-use super::model::LinkRow;
 use super::{Api, links};
 
 /// How many queues of each kind are named.

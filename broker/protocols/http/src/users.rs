@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use warren_broker::hashes;
 use warren_broker::passwords::hash;
 use warren_catalog::{Command, Permissions, TopicPermissions, User as Known};
+use warren_http_client::model::{PermissionsView, TopicsView, UserRow};
 
 use super::access::User;
 use super::fields::{Body, Field, Kind, may, must};
 use super::listing::Listing;
-use super::model::{PermissionsView, TopicsView, UserRow};
 use super::{Api, ApiError, limits, permissions};
 
 /// Fields of the body that creates or changes a user.

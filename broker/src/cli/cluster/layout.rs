@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Table, value};
 use warren_config::{Config, ConfigError, load};
-use warren_http::client::Target;
+use warren_http_client::Target;
 
 use super::ports::Ports;
 use super::{CliError, ClusterError};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use warren_http::model::ClusterView;
+use warren_http_client::model::ClusterView;
 
 use super::layout::Layout;
 use super::{CliError, output, process};

@@ -166,7 +166,7 @@ fn serves(agent: &ureq::Agent, node: &Node) -> Result<(), String> {
         return Ok(());
     }
     let text = answer.body_mut().read_to_string().map_err(|error| error.to_string())?;
-    Err(serde_json::from_str::<warren_http::model::ErrorBody>(&text).map_or(text, |body| body.reason))
+    Err(serde_json::from_str::<warren_http_client::model::ErrorBody>(&text).map_or(text, |body| body.reason))
 }
 
 /// Shows how to connect, how to see the status and how to stop.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use warren_amqp::uri::Uri;
-use warren_http::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
+use warren_http_client::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
 
 use super::clock;
 use super::host;
@@ -228,7 +228,7 @@ impl Local {
     }
 
     fn client(node: &Node) -> Client {
-        Client::impatient(node.target(), IMPATIENCE)
+        Client::with_timeout(node.target(), IMPATIENCE)
     }
 
     fn drain(&self, name: &str) -> Result<(), String> {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use warren_catalog::policies::Policies;
 use warren_config::Period;
-use warren_http::model::DrillRow;
 use warren_http::policy;
+use warren_http_client::model::DrillRow;
 use warren_policy::QueueType;
 
 use super::{CliError, output};

@@ -16,6 +16,7 @@ use warren_broker::local_channel::{LocalChannel, Outcome};
 use warren_broker::local_publish::check_alarms;
 use warren_broker::ports::Broker;
 use warren_catalog::State;
+use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_replication::message::{Message, marked};
 use warren_replication::ranges::RangeSet;
@@ -25,7 +26,6 @@ use warren_shard::{delay, origin};
 use crate::access::User;
 use crate::fields::{Field, Kind, Query, must};
 use crate::local::{DOWN, ask_each};
-use crate::model::Restored;
 use crate::{Api, ApiError};
 
 /// The path at which the leader of a queue says what was brought to it.

@@ -23,11 +23,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::info;
 use warren_broker::backup::{Note, Record, decode, take};
 use warren_catalog::State;
+use warren_http_client::model::{BackupPlan, PlannedQueue};
 use warren_replication::types::{Epoch, NodeId, QueueId};
 
 use crate::access::User;
 use crate::fields::{Field, Kind, Query, may};
-use crate::model::{BackupPlan, PlannedQueue};
 use crate::{Api, ApiError, PATIENCE, body, definitions, local as others, overview, parameters};
 
 /// The path at which a node reads the queues that it leads.

@@ -15,12 +15,12 @@ use warren_catalog::{
     Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, ParameterKey,
     Refusal, State, TopicPermissions,
 };
+use warren_http_client::model::{Imported, Remark};
 use warren_policy::Policy;
 
 use super::meaning;
 use super::place::{Place, Places};
 use crate::fields::{Body, Field, Kind, may, must};
-use crate::model::{Imported, Remark};
 use crate::{ApiError, Cluster, json, limits, parameters, permissions, policies, users, vhosts};
 
 /// How many changes are proposed concurrently.
@@ -193,7 +193,7 @@ impl Draft {
             }
             Err(refusal @ Refusal::Inequivalent(_)) => {
                 let says = format!("already exists and is left unchanged: {refusal}");
-                self.note(place, vec![Remark::of(says)]);
+                self.note(place, vec![Remark::new(says)]);
             }
             Err(refusal) => self.wrong(place, &refusal.to_string()),
         }
@@ -256,7 +256,7 @@ impl Draft {
         }
         if self.trial.version() < 2 {
             let says = "skipped: requires all nodes to run this version of Warren".to_owned();
-            return self.note(place, vec![Remark::of(says)]);
+            return self.note(place, vec![Remark::new(says)]);
         }
         let key = parameters::global_key(name);
         self.try_out(place, Command::SetParameter { key, value: body.any("value").to_string() });
@@ -333,7 +333,7 @@ impl Draft {
         let (policy, written) = policies::read(&vhost, &name, operator, &body)?;
         if let Ok(definition) = serde_json::from_value(body.any("definition")) {
             let notes = meaning::of_policy(&definition, &policy);
-            let says = |(key, became): (String, String)| Remark::of(format!("`{key}`: {became}"));
+            let says = |(key, became): (String, String)| Remark::new(format!("`{key}`: {became}"));
             self.note(place, notes.into_iter().map(says).collect());
         }
         let named = (vhost.clone(), name.clone(), operator);
@@ -380,7 +380,7 @@ impl Draft {
         let (vhost, body) = (self.vhost(&row)?, Body::of(row, QUEUE)?);
         let said = body.object("arguments");
         let notes = said.iter().filter_map(|(key, value)| Some((key, meaning::of_argument(key, value)?)));
-        let notes: Vec<Remark> = notes.map(|(key, says)| Remark::of(format!("`{key}`: {says}"))).collect();
+        let notes: Vec<Remark> = notes.map(|(key, says)| Remark::new(format!("`{key}`: {says}"))).collect();
         let declare = DeclareQueue {
             vhost,
             name: body.text_or_empty("name").to_owned(),
@@ -413,7 +413,7 @@ impl Draft {
             false => self.trial.exchange(&vhost, &destination).is_ok(),
         };
         if !is_there || self.trial.exchange(&vhost, source).is_err() {
-            self.note(place, vec![Remark::of("skipped: the source or destination does not exist".to_owned())]);
+            self.note(place, vec![Remark::new("skipped: the source or destination does not exist".to_owned())]);
             return Ok(());
         }
         let bind = Bind {

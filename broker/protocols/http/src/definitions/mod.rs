@@ -23,12 +23,12 @@ pub(crate) use import::current;
 use serde_json::Value;
 use warren_broker::events;
 use warren_catalog::State;
+use warren_http_client::model::Imported;
 
 use crate::access::User;
 use crate::dialect::wants_warrens;
 use crate::fields::{Field, Kind, Query, may};
 use crate::listing::document;
-use crate::model::Imported;
 use crate::{Api, ApiError, Cluster, overview, parameters};
 
 pub(crate) use import::Draft;

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use warren_broker::ports::CatalogAccess;
 use warren_catalog::Command;
+use warren_http_client::model::Imported;
 
 use super::export::export;
 use super::import::Draft;
 use super::load;
 use crate::fake::FakeCluster;
-use crate::model::Imported;
 
 fn broker() -> Value {
     let policy = |name: &str, definition: Value| json!({"vhost": "shop", "name": name, "pattern": "^orders", "apply-to": "queues", "priority": 1, "definition": definition});

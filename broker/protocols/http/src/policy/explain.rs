@@ -4,7 +4,7 @@ use warren_catalog::policies::Policies;
 use warren_catalog::{Pattern, Queue};
 use warren_policy::{Clients, DelayedRetry, FailBack, Link, Plan, Policy, QueueType};
 
-use crate::model::Explanation;
+use warren_http_client::model::Explanation;
 
 /// Explains what policies mean for a durable queue of this name and type.
 #[must_use]

@@ -24,11 +24,11 @@ use warren_broker::events;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, Refusal, State};
 use warren_config::{SourceError, read_text};
+use warren_http_client::model::PoliciesApplied;
 use warren_policy::Policy;
 
 use super::{PolicyFile, PolicyFileError, advice, file};
 use crate::Cluster;
-use crate::model::PoliciesApplied;
 
 /// The time between two checks of the file.
 const POLL: Duration = Duration::from_secs(2);

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
+use warren_http_client::model::{LocalQueue, LocalQueues};
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::QueueStatus;
 
@@ -29,7 +30,6 @@ use crate::fields::{Field, Kind, Query, may};
 use crate::history::{self, Samples, Span};
 use crate::listing::{Extent, Listing, Page, document};
 use crate::local::{Told, ask_all, ask_each};
-use crate::model::{LocalQueue, LocalQueues};
 use crate::policies::Definitions;
 use crate::{Api, ApiError, clients};
 

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_catalog::{Queue, State, Takeover};
+use warren_http_client::model::{
+    LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
+};
 use warren_policy::{Placement, Replicas};
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
 use warren_shard::step::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer};
 
 use crate::Api;
 use crate::local::{DOWN, Told};
-use crate::model::{LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow};
 
 /// This node's report about a queue that it leads.
 pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> LocalQueue {

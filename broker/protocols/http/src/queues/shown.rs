@@ -2,13 +2,13 @@
 
 use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
+use warren_http_client::model::{LocalQueue, QueueRow, QueueStats};
 use warren_policy::{Placement, QueueType};
 use warren_replication::types::{NodeId, Process};
 use warren_shard::step::QueueStatus;
 
 use crate::clients::counted;
 use crate::json::shown;
-use crate::model::{LocalQueue, QueueRow, QueueStats};
 use crate::policies::Definitions;
 use crate::sampler::Sampler;
 

@@ -5,15 +5,15 @@ use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 use warren_broker::backup::{Note, Record, decode, take};
 use warren_catalog::{Command, State};
+use warren_http_client::encode;
+use warren_http_client::model::Restored;
 use warren_replication::types::QueueId;
 
 use super::conflict;
 use super::definitions::propose;
 use super::site::Pair;
 use crate::ApiError;
-use crate::client::encode;
 use crate::json::shown;
-use crate::model::Restored;
 
 /// About how many bytes of messages go with one request.
 const BATCH: usize = 4 << 20;

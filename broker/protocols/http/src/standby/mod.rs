@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use warren_broker::standby::{Role, is_passive};
+use warren_broker::standby::is_passive;
+use warren_http_client::model::Role;
 
 use crate::access::{ADMINISTRATOR, MONITORING, PEER_ADMINISTRATOR, PEER_MONITORING};
 use crate::operations::Operations;

@@ -7,12 +7,12 @@ use axum::Json;
 use axum::extract::State as Shared;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use warren_http_client::model::{Role, SiteName, StandbyLag, StandbyView};
 use warren_replication::types::QueueId;
 
 use super::site::Site;
 use crate::access::User;
 use crate::local::ask_all;
-use crate::model::{Role, SiteName, StandbyLag, StandbyView};
 use crate::{Api, parameters};
 
 pub(super) const LOCAL: &str = "/api/local/standby";

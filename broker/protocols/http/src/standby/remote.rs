@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use warren_http_client::model::{SiteAccess, StandbyView};
+use warren_http_client::{Client, ClientError, Target};
 
 use super::{STANDBY, conflict};
 use crate::ApiError;
-use crate::client::{Client, ClientError, Target};
-use crate::model::{SiteAccess, StandbyView};
 
 /// The format of what sites send each other: the first octet, before postcard's encoding.
 const FORMAT: u8 = 1;
@@ -31,7 +31,7 @@ impl Remote {
     pub(super) fn waiting(access: &SiteAccess, patience: Duration) -> Self {
         let client = |node: &String| {
             let SiteAccess { username, password, authorities, .. } = access.clone();
-            Arc::new(Client::impatient(Target { node: node.clone(), authorities, username, password }, patience))
+            Arc::new(Client::with_timeout(Target { node: node.clone(), authorities, username, password }, patience))
         };
         Self { access: access.clone(), nodes: access.nodes.iter().map(client).collect(), failures: AtomicUsize::new(0) }
     }
@@ -78,7 +78,7 @@ impl Remote {
         question: &(impl Serialize + Sync),
     ) -> Result<T, ApiError> {
         let question = encode(question)?;
-        decode(&self.call(move |node| node.exchange(path, &question)).await?)
+        decode(&self.call(move |node| node.post_bytes(path, &question)).await?)
     }
 }
 

@@ -1,12 +1,12 @@
 //! A site's role, as its catalog keeps it.
 
 use serde::{Deserialize, Serialize};
-use warren_broker::standby::{Role, key};
+use warren_broker::standby::key;
 use warren_catalog::{Command, State};
+use warren_http_client::model::{Role, SiteAccess, SiteName};
 
 use super::conflict;
 use super::remote::Remote;
-use crate::model::{SiteAccess, SiteName};
 use crate::{Api, ApiError};
 
 /// The version of the catalog from which all nodes know standby sites.

@@ -9,6 +9,7 @@ use axum::extract::State as Shared;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_catalog::Addresses;
+use warren_http_client::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 
 use super::progress::{Overall, overall};
 use super::remote::Remote;
@@ -16,7 +17,6 @@ use super::site::{Other, Pair, Site, may_copy};
 use super::{SOON, STANDBY, STEP_DOWN, TAKE_OVER, conflict, definitions};
 use crate::access::User;
 use crate::fields::{Field, Kind, may, must};
-use crate::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 use crate::{Api, ApiError, body, in_time};
 
 pub(super) const FOLLOW: &[Field] = &[

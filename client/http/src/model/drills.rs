@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The directory with the drill records, inside the directory of a test cluster.
+pub const DRILLS: &str = "drills";
+
 /// `GET /api/drills`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DrillsView {

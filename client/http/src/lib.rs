@@ -1,4 +1,6 @@
-//! A client for a node's management API, as the `warren` commands use it.
+//! A blocking client for the HTTP API, and the JSON types that it shares with the server.
+
+pub mod model;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -6,20 +8,23 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::http::{Request, Response};
 use ureq::{Agent, AsSendBody, SendBody};
 use warren_config::Secret;
 
-use crate::listener::SILENCE;
 use crate::model::{ErrorBody, WARREN_JSON};
 
-/// The longest accepted response, about twice that of a cluster with a million queues.
-const LONGEST: u64 = 1 << 30;
+/// The server closes a connection, and the client aborts a stream, after this long without traffic.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// A standby site asks another node when one has sent nothing for so long.
-const STALLED: Duration = Duration::from_secs(10);
+/// The longest accepted response, about twice that of a cluster with a million queues.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
+
+/// The read timeout of [`Client::post_bytes`]. It is short, so that the caller can try another node.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node to connect to, and the login.
 #[derive(Clone, Debug)]
@@ -78,7 +83,7 @@ impl ClientError {
 /// A client of one node's management API.
 #[derive(Debug)]
 pub struct Client {
-    /// `Err` says why there can be no TLS.
+    /// `Err` holds the TLS setup error, which every request then reports.
     agent: Result<Agent, String>,
     base: String,
     authorization: Secret,
@@ -88,19 +93,19 @@ impl Client {
     /// Creates a client for this node; nothing is sent yet.
     #[must_use]
     pub fn new(target: impl Into<Target>) -> Self {
-        Self::impatient(target, Duration::from_secs(60))
+        Self::with_timeout(target, Duration::from_secs(60))
     }
 
-    /// Like [`Client::new`], but waits for no response longer than `patience`.
+    /// Like [`Client::new`], with a timeout for each request.
     #[must_use]
-    pub fn impatient(target: impl Into<Target>, patience: Duration) -> Self {
+    pub fn with_timeout(target: impl Into<Target>, timeout: Duration) -> Self {
         let target = target.into();
         let base = target.node.trim_end_matches('/');
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let config = Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_connect(Some(patience.min(Duration::from_secs(5))))
-            .timeout_global(Some(patience))
+            .timeout_connect(Some(timeout.min(Duration::from_secs(5))))
+            .timeout_global(Some(timeout))
             // The password is for this address only.
             .max_redirects(0);
         let agent = match base.starts_with("https:") {
@@ -152,11 +157,11 @@ impl Client {
         self.call("DELETE", path, query, None::<&()>)
     }
 
-    /// `DELETE` a connection, and tell its client the reason.
+    /// `DELETE` a connection, with a reason that is sent to its client.
     ///
     /// # Errors
     /// If the node does not answer, refuses the request, or responds in another format.
-    pub fn delete_because(&self, path: &str, reason: &str) -> Result<(), ClientError> {
+    pub fn delete_with_reason(&self, path: &str, reason: &str) -> Result<(), ClientError> {
         self.send("DELETE", path, &[("reason", reason)], Vec::new())
     }
 
@@ -181,23 +186,23 @@ impl Client {
         body: Vec<u8>,
     ) -> Result<T, ClientError> {
         let url = self.url(path, query);
-        read(self.run(method, &url, body, Pace::Usual)?, &url)
+        read(self.run(method, &url, body, Timeout::Total)?, &url)
     }
 
-    /// `GET` a path, and read the answer as it comes. It may take as long as it wants.
+    /// `GET` a path and stream the response. Only [`IDLE_TIMEOUT`] applies.
     ///
     /// # Errors
     /// If the node does not answer, or refuses the request.
     pub fn stream(&self, path: &str, query: &[(&str, &str)]) -> Result<impl Read + use<>, ClientError> {
         let url = self.url(path, query);
-        let answer = self.run("GET", &url, (), Pace::Leisurely(SILENCE))?;
-        match answer.status().is_success() {
-            true => Ok(answer.into_body().into_reader()),
-            false => Err(refused(answer, &url)),
+        let response = self.run("GET", &url, (), Timeout::PerRead(IDLE_TIMEOUT))?;
+        match response.status().is_success() {
+            true => Ok(response.into_body().into_reader()),
+            false => Err(refused(response, &url)),
         }
     }
 
-    /// `POST` octets as they come. That may take as long as it wants.
+    /// `POST` a stream of bytes. Only [`IDLE_TIMEOUT`] applies.
     ///
     /// # Errors
     /// If the node does not answer, refuses the request, or responds in another format.
@@ -205,21 +210,29 @@ impl Client {
         &self,
         path: &str,
         query: &[(&str, &str)],
-        mut octets: impl Read,
+        mut bytes: impl Read,
     ) -> Result<T, ClientError> {
         let url = self.url(path, query);
-        let body = SendBody::from_reader(&mut octets);
-        read(self.run("POST", &url, body, Pace::Leisurely(SILENCE))?, &url)
+        let body = SendBody::from_reader(&mut bytes);
+        read(self.run("POST", &url, body, Timeout::PerRead(IDLE_TIMEOUT))?, &url)
     }
 
-    /// `POST` octets, and return those of the answer.
-    pub(crate) fn exchange(&self, path: &str, octets: &[u8]) -> Result<Vec<u8>, ClientError> {
+    /// `POST` bytes and return the bytes of the response.
+    ///
+    /// # Errors
+    /// If the node does not answer, or refuses the request.
+    pub fn post_bytes(&self, path: &str, bytes: &[u8]) -> Result<Vec<u8>, ClientError> {
         let url = self.url(path, &[]);
-        let mut answer = self.run("POST", &url, octets, Pace::Leisurely(STALLED))?;
-        if !answer.status().is_success() {
-            return Err(refused(answer, &url));
+        let mut response = self.run("POST", &url, bytes, Timeout::PerRead(STALL_TIMEOUT))?;
+        if !response.status().is_success() {
+            return Err(refused(response, &url));
         }
-        answer.body_mut().with_config().limit(LONGEST).read_to_vec().map_err(|error| unreachable(&url, &error))
+        response
+            .body_mut()
+            .with_config()
+            .limit(MAX_RESPONSE_BYTES)
+            .read_to_vec()
+            .map_err(|error| unreachable(&url, &error))
     }
 
     fn url(&self, path: &str, query: &[(&str, &str)]) -> String {
@@ -235,7 +248,7 @@ impl Client {
         method: &str,
         url: &str,
         body: impl AsSendBody,
-        pace: Pace,
+        timeout: Timeout,
     ) -> Result<Response<ureq::Body>, ClientError> {
         let agent = self.agent.as_ref().map_err(|reason| unreachable(url, reason))?;
         let request = Request::builder()
@@ -245,43 +258,43 @@ impl Client {
             .header("content-type", "application/json")
             .header("accept", format!("{WARREN_JSON}, application/json"));
         let request = request.body(body).map_err(|error| unreachable(url, &error))?;
-        let answer = match pace {
-            Pace::Usual => agent.run(request),
-            Pace::Leisurely(silence) => {
+        let response = match timeout {
+            Timeout::Total => agent.run(request),
+            Timeout::PerRead(timeout) => {
                 let unlimited = agent.configure_request(request).timeout_global(None);
-                agent.run(unlimited.timeout_per_read(Some(silence)).build())
+                agent.run(unlimited.timeout_per_read(Some(timeout)).build())
             }
         };
-        answer.map_err(|error| unreachable(url, &error))
+        response.map_err(|error| unreachable(url, &error))
     }
 }
 
-/// How long an answer may take.
+/// The timeout that applies to a request.
 #[derive(Clone, Copy)]
-enum Pace {
-    /// As long as the client is patient.
-    Usual,
-    /// As long as it wants, unless nothing comes for so long.
-    Leisurely(Duration),
+enum Timeout {
+    /// The client's timeout for the whole request.
+    Total,
+    /// A timeout for each read, and none for the whole request.
+    PerRead(Duration),
 }
 
 fn unreachable(url: &str, error: &impl ToString) -> ClientError {
     ClientError::Unreachable { url: url.to_owned(), reason: error.to_string() }
 }
 
-fn read<T: DeserializeOwned>(mut answer: Response<ureq::Body>, url: &str) -> Result<T, ClientError> {
-    if !answer.status().is_success() {
-        return Err(refused(answer, url));
+fn read<T: DeserializeOwned>(mut response: Response<ureq::Body>, url: &str) -> Result<T, ClientError> {
+    if !response.status().is_success() {
+        return Err(refused(response, url));
     }
-    let body = answer.body_mut().with_config().limit(LONGEST);
+    let body = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES);
     let text = body.read_to_string().map_err(|error| unreachable(url, &error))?;
     let text = if text.is_empty() { "null" } else { &text };
     serde_json::from_str(text).map_err(|error| ClientError::Strange { url: url.to_owned(), reason: error.to_string() })
 }
 
-fn refused(mut answer: Response<ureq::Body>, url: &str) -> ClientError {
-    let status = answer.status();
-    let text = match answer.body_mut().with_config().limit(LONGEST).read_to_string() {
+fn refused(mut response: Response<ureq::Body>, url: &str) -> ClientError {
+    let status = response.status();
+    let text = match response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_string() {
         Ok(text) => text,
         Err(error) => return unreachable(url, &error),
     };
@@ -293,17 +306,11 @@ fn refused(mut answer: Response<ureq::Body>, url: &str) -> ClientError {
     }
 }
 
-/// Percent-encodes a text for a URL.
+/// Percent-encodes a path segment or query value: everything except the unreserved characters of RFC 3986.
 #[must_use]
 pub fn encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => encoded.push(char::from(byte)),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]
@@ -315,7 +322,7 @@ mod tests {
 
     /// Definitions with a hundred thousand queues are that long.
     #[test]
-    fn an_answer_may_be_long() {
+    fn a_large_response_is_accepted() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let node = format!("http://{}", listener.local_addr().unwrap());
         let text = format!("\"{}\"", "x".repeat(11 << 20));
@@ -326,14 +333,14 @@ mod tests {
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{text}", text.len()).unwrap();
         });
         let target = Target { node, authorities: None, username: String::new(), password: Secret::default() };
-        let answer: String = Client::new(target).get("/api/definitions", &[]).unwrap();
-        assert_eq!(answer.len(), 11 << 20);
+        let response: String = Client::new(target).get("/api/definitions", &[]).unwrap();
+        assert_eq!(response.len(), 11 << 20);
         answering.join().unwrap();
     }
 
     #[test]
-    fn names_survive_urls() {
-        assert_eq!(super::encode("/"), "%2F");
+    fn reserved_characters_are_encoded() {
+        assert_eq!(super::encode("/-_.~"), "%2F-_.~");
         assert_eq!(super::encode("a b+ü"), "a%20b%2B%C3%BC");
     }
 }

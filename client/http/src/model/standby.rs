@@ -1,10 +1,22 @@
-//! What the API says of standby sites.
+//! The JSON types of standby sites.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-pub use warren_broker::standby::Role;
 use warren_config::Secret;
+
+/// A site's role in a pair of an active site and a standby.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// The site serves clients.
+    #[default]
+    Active,
+    /// The site has frozen its queues, so that its standby can take over.
+    SteppedDown,
+    /// The site replicates the active site.
+    Standby,
+}
 
 /// How one site reaches the other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -153,7 +153,9 @@ pub struct Remark {
 }
 
 impl Remark {
-    pub(crate) fn of(says: String) -> Self {
+    /// Creates a remark without a location.
+    #[must_use]
+    pub fn new(says: String) -> Self {
         Self { says, ..Self::default() }
     }
 }
