@@ -8,10 +8,10 @@ use tokio::runtime::Runtime;
 use warren_amqp::uri::Uri;
 use warren_amqp::{ShortStr, Value};
 use warren_config::Period;
+use warren_load::{Extent, Mover, MoverPlan, Quantiles, Report, STAMP_SIZE, Topology, Workload};
 use warren_replication::plural;
 
 use super::{CliError, client, output};
-use crate::load::{Extent, Mover, MoverPlan, Quantiles, Report, STAMP_SIZE, Topology, Workload};
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -98,7 +98,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let report = runtime()?.block_on(workload.run(rand::random()))?;
     let document = Document { workload: Summary::of(args), report: &report };
     output::show(document, |document| show(args, document.report))?;
-    Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.is_correct() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn runtime() -> Result<Runtime, CliError> {
@@ -119,7 +119,7 @@ fn move_messages(args: &Args, from: &str, to: &str) -> Result<ExitCode, CliError
         to: ShortStr::truncated(to),
         prefetch: args.prefetch,
         messages: args.messages.unwrap_or(0),
-        patience: args.patience.get(),
+        timeout: args.patience.get(),
     };
     let moved = runtime()?.block_on(Mover::run(&plan))?;
     output::show(moved, |moved| {
@@ -155,7 +155,7 @@ fn workload(args: &Args) -> Workload {
             (None, None) => Extent::Time { warm_up: args.warm_up.get(), measured: args.duration.get() },
         },
         keep: args.keep,
-        patience: args.patience.get().max(Duration::from_secs(1)),
+        timeout: args.patience.get().max(Duration::from_secs(1)),
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use warren_config::Secret;
 use warren_http_client as client;
+
 pub use warren_http_client::{Client, ClientError, encode};
 
 /// Which node to ask, and as whom.

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use warren_config::{ConfigError, SourceError};
+use warren_local_cluster::ClusterError;
 
 use super::client::ClientError;
-use super::cluster::ClusterError;
 use crate::backup::BackupError;
 
 /// Why a command did not do what it was asked.
@@ -28,10 +28,10 @@ pub enum CliError {
     Cluster(#[from] ClusterError),
     /// The load generator failed.
     #[error(transparent)]
-    Load(#[from] crate::load::LoadError),
+    Load(#[from] warren_load::LoadError),
     /// A drill could not be carried out.
     #[error(transparent)]
-    Drill(#[from] crate::drill::DrillError),
+    Drill(#[from] warren_drill::DrillError),
     /// The node could not run.
     #[error("{0}")]
     Node(String),

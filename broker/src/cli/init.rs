@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use toml_edit::{Array, DocumentMut, value};
 use warren_config::load;
+use warren_local_cluster::set_option;
 
-use super::cluster::layout::set;
 use super::{CliError, output, secret};
 
 /// The name of the secret's file, beside the configuration.
@@ -75,16 +75,16 @@ fn configure(file: &mut DocumentMut, args: &Args) -> Result<(), CliError> {
     };
     let everywhere = if args.address.is_ipv4() { "0.0.0.0" } else { "[::]" };
     let own = |port: u16| std::net::SocketAddr::new(args.address, port).to_string();
-    set(file, "node.name", value(name.trim()));
-    set(file, "amqp.listen", value(format!("{everywhere}:5672")));
-    set(file, "http.listen", value(format!("{everywhere}:15672")));
-    set(file, "http.advertise", value(own(15672)));
-    set(file, "peer.listen", value(own(7100)));
-    set(file, "membership.listen", value(own(MEMBERSHIP)));
-    set(file, "cluster.seeds", value(args.nodes.iter().map(|node| seed(node)).collect::<Array>()));
-    set(file, "cluster.secret-file", value(SECRET));
+    set_option(file, "node.name", value(name.trim()));
+    set_option(file, "amqp.listen", value(format!("{everywhere}:5672")));
+    set_option(file, "http.listen", value(format!("{everywhere}:15672")));
+    set_option(file, "http.advertise", value(own(15672)));
+    set_option(file, "peer.listen", value(own(7100)));
+    set_option(file, "membership.listen", value(own(MEMBERSHIP)));
+    set_option(file, "cluster.seeds", value(args.nodes.iter().map(|node| seed(node)).collect::<Array>()));
+    set_option(file, "cluster.secret-file", value(SECRET));
     if args.votes_only {
-        set(file, "node.votes-only", value(true));
+        set_option(file, "node.votes-only", value(true));
     }
     Ok(())
 }

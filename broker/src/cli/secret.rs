@@ -1,8 +1,6 @@
-//! `warren secret`: makes secrets by which the nodes of a cluster know each other.
+//! `warren secret`: generates the secret that the nodes of a cluster authenticate each other with.
 
-use std::fs::OpenOptions;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -21,22 +19,15 @@ fn draw() -> Result<String, CliError> {
     warren_trust::draw().map_err(|error| CliError::Failed(error.to_string()))
 }
 
-/// Makes a file with a new secret, unless it is there; see [`write()`].
+/// Creates a file with a new secret, unless it exists.
 pub(super) fn ensure(file: &Path, beside: &Path) -> Result<(), CliError> {
     if file.exists() { Ok(()) } else { write(file, &draw()?, beside) }
 }
 
-/// Writes a new file that only its owner can read, and the group that `beside` belongs to. A node that
-/// runs as a user of that group can read it, too.
+/// Writes a secret to a new file, with the group of `beside`.
 pub(super) fn write(file: &Path, secret: &str, beside: &Path) -> Result<(), CliError> {
-    let mut made = match OpenOptions::new().write(true).create_new(true).mode(0o640).open(file) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return Err(CliError::Usage(format!("{} already exists: remove it first", file.display())));
-        }
-        made => made.map_err(CliError::file("write", file))?,
-    };
-    let group = beside.metadata().ok().map(|beside| beside.gid());
-    // Without the right to do so, the file belongs to the caller's own group.
-    let _ = fchown(&made, None, group);
-    writeln!(made, "{}", secret.trim()).map_err(CliError::file("write", file))
+    warren_trust::write_secret(file, secret, beside).map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => CliError::Usage(format!("{} already exists: remove it first", file.display())),
+        _ => CliError::file("write", file)(error),
+    })
 }

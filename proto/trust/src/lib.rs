@@ -33,7 +33,7 @@ use warren_tls::Changes;
 pub use datagrams::{Datagrams, Opened};
 pub use dialer::{dial, dialer};
 pub use listener::connections;
-pub use secret::draw;
+pub use secret::{draw, write_secret};
 pub use strangers::{Stranger, Strangers};
 pub use stream::{Peer, Stream};
 

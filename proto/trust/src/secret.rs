@@ -1,7 +1,8 @@
 //! The file with the cluster's secret, and the keys that are derived from it.
 
-use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
@@ -76,6 +77,18 @@ pub fn draw() -> io::Result<String> {
         .fill(&mut random)
         .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     Ok(random.iter().map(|octet| format!("{octet:02x}")).collect())
+}
+
+/// Writes a secret to a new file that only its owner and the group of `group_of` can read, so that a
+/// node that runs as a member of that group can read it too.
+///
+/// # Errors
+/// The file exists already, or cannot be written.
+pub fn write_secret(file: &Path, secret: &str, group_of: &Path) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(file)?;
+    // Without the permission to change it, the file keeps the caller's group.
+    let _ = fchown(&file, None, group_of.metadata().ok().map(|metadata| metadata.gid()));
+    writeln!(file, "{}", secret.trim())
 }
 
 #[cfg(test)]

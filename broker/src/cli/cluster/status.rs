@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use warren_http_client::model::ClusterView;
+use warren_local_cluster::{Layout, process};
 
-use super::layout::Layout;
-use super::{CliError, output, process};
+use super::{CliError, output};
 use crate::cli::client::Client;
 use crate::cli::status::show;
 

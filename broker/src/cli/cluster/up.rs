@@ -1,21 +1,16 @@
-//! `warren cluster up`: makes missing nodes, starts stopped ones and waits until all serve. Then it
+//! `warren cluster up`: creates missing nodes, starts stopped ones and waits until all are ready. Then it
 //! shows how to connect, and stays until it is interrupted, or returns if detached.
 
 use std::path::PathBuf;
-use std::process::{Child, ExitCode};
-use std::time::{Duration, Instant};
+use std::process::ExitCode;
+use std::time::Duration;
 
 use warren_config::{Period, UserConfig};
+use warren_local_cluster::{Interrupts, Layout, Node, Options, process};
 use warren_replication::plural;
 
-use super::layout::{Layout, Node, Wanted};
-use super::process::{self, GLANCE};
-use super::{CliError, ClusterError, output};
+use super::{CliError, output};
 use crate::cli::server::parse_setting;
-use crate::interrupts::Interrupts;
-
-/// How long a killed process may take to release its ports.
-const LET_GO: Duration = Duration::from_secs(5);
 
 /// What cluster to run.
 #[derive(Debug, clap::Args)]
@@ -47,13 +42,17 @@ pub(super) struct Args {
 }
 
 /// How long nodes may take to stop before they are killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    // A node only logs an invalid policy file, and would run without the policies.
+    if let Some(file) = &args.policy {
+        warren_http::policy::read(file)?;
+    }
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
-    let layout = Layout::open_or_make(
+    let layout = Layout::open_or_create(
         &args.data,
-        &Wanted {
+        &Options {
             nodes: args.nodes.map(usize::from),
             amqp_port: args.amqp_port,
             http_port: args.http_port,
@@ -62,117 +61,31 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             witness: false,
         },
     )?;
-    let mut started = Vec::new();
-    let outcome = start(&layout, &mut started, args, &interrupts);
-    if !matches!(outcome, Ok(true)) {
-        process::stop(&layout.nodes, STOP_PATIENCE, &|| interrupts.count() > 1)?;
-        return outcome.map(|_| ExitCode::FAILURE);
-    }
-    greet(&layout, args.detach)?;
+    let started = match warren_local_cluster::start(&layout, args.timeout, &interrupts) {
+        Ok(Some(started)) => started,
+        failed => {
+            process::stop(&layout.nodes, STOP_TIMEOUT, &|| interrupts.count() > 1)?;
+            failed?;
+            return Ok(ExitCode::FAILURE);
+        }
+    };
+    show_addresses(&layout, args.detach)?;
     if args.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    attend(&mut started, &interrupts);
+    started
+        .supervise(&interrupts, &|name, pid, status| output::complain(&format!("{name} (pid {pid}) exited: {status}")));
     output::say("stopping…")?;
-    let ended = process::stop(&layout.nodes, STOP_PATIENCE, &|| interrupts.count() > 1)?;
+    let ended = process::stop(&layout.nodes, STOP_TIMEOUT, &|| interrupts.count() > 1)?;
     let clean = ended.iter().all(|(_, end)| *end == process::End::Clean);
     output::say(if clean { "all nodes have stopped" } else { "some nodes did not stop in time and were killed" })?;
     Ok(if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Starts stopped nodes and waits until all serve; false if interrupted.
-fn start(
-    layout: &Layout,
-    started: &mut Vec<(String, Child)>,
-    args: &Args,
-    interrupts: &Interrupts,
-) -> Result<bool, CliError> {
-    start_stopped(layout, started)?;
-    let agent = ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_global(Some(Duration::from_secs(2)))
-        .build()
-        .new_agent();
-    let deadline = Instant::now() + args.timeout.get();
-    let mut waiting: Vec<&Node> = layout.nodes.iter().collect();
-    let mut says = String::new();
-    while interrupts.count() == 0 {
-        for (name, child) in started.iter_mut() {
-            if let (Ok(Some(status)), Some(node)) = (child.try_wait(), layout.nodes.iter().find(|n| n.name == *name)) {
-                let (log, tail) = (node.log_file(), process::log_tail(node, 10));
-                return Err(ClusterError::Ended { node: name.clone(), how: status.to_string(), log, tail }.into());
-            }
-        }
-        // A node that was just killed seems to run for a moment, so this is checked again.
-        start_stopped(layout, started)?;
-        waiting.retain(|node| match serves(&agent, node) {
-            Ok(()) => false,
-            Err(reason) => {
-                says = format!("{}: {reason}", node.name);
-                true
-            }
-        });
-        if waiting.is_empty() {
-            return Ok(true);
-        }
-        if Instant::now() > deadline {
-            return Err(ClusterError::Late { waited: args.timeout, what: says }.into());
-        }
-        std::thread::sleep(GLANCE);
-    }
-    Ok(false)
-}
-
-/// Starts the nodes that do not run, except those that this command has started before.
-fn start_stopped(layout: &Layout, started: &mut Vec<(String, Child)>) -> Result<(), CliError> {
-    let is_stopped =
-        |node: &&Node| started.iter().all(|(name, _)| *name != node.name) && process::running(node).is_none();
-    let stopped: Vec<&Node> = layout.nodes.iter().filter(is_stopped).collect();
-    for node in &stopped {
-        check_ports(node)?;
-    }
-    for node in stopped {
-        let child = process::start(node)?;
-        std::fs::write(node.pid_file(), child.id().to_string()).map_err(CliError::file("write", &node.pid_file()))?;
-        started.push((node.name.clone(), child));
-    }
-    Ok(())
-}
-
-/// Reports early, and by name, that another program uses a node's port. A process that was just
-/// killed holds its ports for a moment, so this waits a little.
-fn check_ports(node: &Node) -> Result<(), ClusterError> {
-    let config = &node.config;
-    for (address, option) in [
-        (config.amqp.listen, "amqp.listen"),
-        (config.http.listen, "http.listen"),
-        (config.peer.listen, "peer.listen"),
-        (config.membership.listen, "membership.listen"),
-    ] {
-        let deadline = Instant::now() + LET_GO;
-        while let Err(error) = std::net::TcpListener::bind(address) {
-            if error.kind() != std::io::ErrorKind::AddrInUse || Instant::now() > deadline {
-                return Err(ClusterError::Taken { node: node.name.clone(), address, option, error });
-            }
-            std::thread::sleep(GLANCE);
-        }
-    }
-    Ok(())
-}
-
-fn serves(agent: &ureq::Agent, node: &Node) -> Result<(), String> {
-    let mut answer = agent.get(format!("{}/health", node.url())).call().map_err(|error| error.to_string())?;
-    if answer.status().is_success() {
-        return Ok(());
-    }
-    let text = answer.body_mut().read_to_string().map_err(|error| error.to_string())?;
-    Err(serde_json::from_str::<warren_http_client::model::ErrorBody>(&text).map_or(text, |body| body.reason))
-}
-
 /// Shows how to connect, how to see the status and how to stop.
-fn greet(layout: &Layout, detached: bool) -> Result<(), CliError> {
+fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
     let program = program_as_typed()?;
-    let folder = layout.folder.display();
+    let folder = layout.directory.display();
     let mut lines = vec![String::new(), format!("{} running, data in {folder}", plural(layout.nodes.len(), "node"))];
     for node in &layout.nodes {
         let users = &node.config.users;
@@ -201,23 +114,4 @@ fn program_as_typed() -> Result<String, CliError> {
         std::env::split_paths(&path).any(|folder| folder.join("warren").canonicalize().is_ok_and(|p| p == program))
     });
     Ok(if on_path { "warren".to_owned() } else { program.display().to_string() })
-}
-
-/// Waits until interrupted, and reports nodes that end before.
-fn attend(started: &mut Vec<(String, Child)>, interrupts: &Interrupts) {
-    while interrupts.count() == 0 {
-        started.retain_mut(|(name, child)| match child.try_wait() {
-            Ok(Some(status)) => {
-                output::complain(&format!("{name} (pid {}) exited: {status}", child.id()));
-                false
-            }
-            _ => true,
-        });
-        std::thread::sleep(GLANCE);
-    }
-    // `process::stop` waits for the nodes by their pids. Here, they only have to be removed from
-    // the process table.
-    for (_, mut child) in started.drain(..) {
-        std::thread::spawn(move || child.wait());
-    }
 }

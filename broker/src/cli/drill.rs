@@ -1,0 +1,326 @@
+//! `warren drill`: injects faults into a cluster on this machine under load, and accounts for every
+//! message.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use warren_catalog::policies::Policies;
+use warren_config::Period;
+use warren_drill::{Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Spread, page};
+use warren_http::policy;
+use warren_http_client::model::DrillRow;
+use warren_load::STAMP_SIZE;
+use warren_local_cluster::Interrupts;
+use warren_policy::QueueType;
+
+use super::{CliError, output};
+
+/// The virtual host of a drill's queue.
+const VHOST: &str = "/";
+
+/// Which drills, on which cluster, under what load.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Without --data, each drill runs on three temporary nodes. If the policy allows message loss in a \
+                  failover, the loss must stay within the policy's limit and match what the cluster reports."
+)]
+pub(super) struct Args {
+    /// Names of built-in drills, or drill files; `all` runs every built-in drill.
+    #[arg(value_name = "DRILL", required_unless_present = "list")]
+    drills: Vec<String>,
+    /// List the built-in drills.
+    #[arg(long)]
+    list: bool,
+    /// Print the steps and check the prerequisites without running the drill.
+    #[arg(long)]
+    dry_run: bool,
+    /// Use a running cluster that `warren cluster up` created in this directory.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// A policy file for the temporary nodes, which are named node-1 to node-3.
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    policy: Option<PathBuf>,
+    /// Make node-3 a witness. The policy must place the queues on the other two nodes.
+    #[arg(long, requires = "policy")]
+    witness: bool,
+    /// Run each drill this many times and report the median and the worst result.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    repeat: u32,
+    /// Messages per second for each of the two publishers; 0 means limited by --window only.
+    #[arg(long, value_name = "N")]
+    rate: Option<u32>,
+    /// Maximum unconfirmed messages per publisher.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    window: Option<u32>,
+    /// Message body size in bytes.
+    #[arg(long, value_name = "BYTES")]
+    size: Option<usize>,
+    /// Maximum unacknowledged messages for the consumer.
+    #[arg(long, value_name = "N")]
+    prefetch: Option<u16>,
+    /// Duration of the load before the first fault.
+    #[arg(long, value_name = "TIME")]
+    before: Option<Period>,
+    /// Duration of the load after the last step.
+    #[arg(long, value_name = "TIME")]
+    after: Option<Period>,
+    /// Timeout for the cluster to recover.
+    #[arg(long, value_name = "TIME", default_value = "60s")]
+    patience: Period,
+    /// Fail if a client of an unaffected node waits longer than this for a confirm.
+    #[arg(long, value_name = "TIME")]
+    max_gap: Option<Period>,
+    /// Prefix of the queue name.
+    #[arg(long, value_name = "TEXT", default_value = "drill")]
+    queue_prefix: String,
+    /// Write an HTML report with charts.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+/// Runs the drills; the exit status says whether all passed.
+pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    if args.list {
+        let row = |plan: Plan| DrillRow {
+            steps: plan.describe_steps(&Roles::unknown()),
+            cannot: Local::check_prerequisites(&plan, args.data.as_deref()).err().map(|error| error.to_string()),
+            drill: plan.name,
+            about: plan.about,
+        };
+        let drills: Vec<DrillRow> = Plan::catalogue()?.into_iter().map(row).collect();
+        output::show(drills, |drills| {
+            output::table(["drill", "description"], drills.into_iter().map(|row| [row.drill, row.about]))
+        })?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.size.is_some_and(|size| size < STAMP_SIZE) {
+        return Err(CliError::Usage(format!(
+            "--size must be at least {STAMP_SIZE}: each message carries a sequence number"
+        )));
+    }
+    let plans = plans(args)?;
+    if let Some(file) = &args.policy {
+        check(file, &args.queue_prefix)?;
+    }
+    if args.dry_run {
+        plans.iter().try_for_each(|plan| dry_run(plan, args))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::Failed(format!("cannot start a runtime: {error}")))?;
+    let interrupts = Interrupts::watch().map_err(CliError::signals)?;
+    let mut done = Vec::new();
+    for plan in plans {
+        let found = match Local::check_prerequisites(&plan, args.data.as_deref()) {
+            Ok(()) => repeat(&plan, args, &runtime, &interrupts)?,
+            Err(why) => Repeated::skipped(&plan.name, why.to_string()),
+        };
+        if !output::is_for_programs() {
+            show(&found)?;
+        }
+        done.push(found);
+    }
+    output::show(&done, |done| if done.len() > 1 || args.repeat > 1 { summary(done) } else { Ok(()) })?;
+    if let Some(file) = &args.html {
+        std::fs::write(file, page(&done)).map_err(CliError::file("write", file))?;
+    }
+    let passed = done.iter().all(|drill| drill.passed);
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The chosen drills, with the load that the options ask for.
+fn plans(args: &Args) -> Result<Vec<Plan>, CliError> {
+    let catalogue = Plan::catalogue()?;
+    let mut plans = Vec::new();
+    for name in &args.drills {
+        if name == "all" {
+            plans.extend(catalogue.iter().cloned());
+        } else if let Some(plan) = catalogue.iter().find(|plan| plan.name == *name) {
+            plans.push(plan.clone());
+        } else if Path::new(name).is_file() {
+            plans.push(Plan::read(Path::new(name))?);
+        } else {
+            return Err(CliError::Usage(format!("there is no drill {name:?}; use --list to see the built-in drills")));
+        }
+    }
+    for plan in &mut plans {
+        let load = &mut plan.load;
+        load.rate = args.rate.unwrap_or(load.rate);
+        load.window = args.window.map_or(load.window, |window| window as usize);
+        load.size = args.size.unwrap_or(load.size);
+        load.prefetch = args.prefetch.unwrap_or(load.prefetch);
+        load.before = args.before.unwrap_or(load.before);
+        load.after = args.after.unwrap_or(load.after);
+    }
+    Ok(plans)
+}
+
+/// Refuses a policy file that does not apply to the drill's queue; else shows what it means for the
+/// queue.
+fn check(file: &Path, prefix: &str) -> Result<(), CliError> {
+    let explained =
+        policy::explain(&Policies::new(1, policy::read(file)?.policies), VHOST, prefix, QueueType::default());
+    if explained.policy.is_none() {
+        let file = file.display();
+        return Err(CliError::Usage(format!(
+            "no policy in {file} matches the queue prefix {prefix:?}; use --queue-prefix to change it"
+        )));
+    }
+    output::complain(&explained.plan);
+    Ok(())
+}
+
+fn dry_run(plan: &Plan, args: &Args) -> Result<(), CliError> {
+    output::say(&format!("{}: {}", plan.name, plan.about))?;
+    for line in plan.describe_steps(&Roles::unknown()) {
+        output::say(&format!("  {line}"))?;
+    }
+    match Local::check_prerequisites(plan, args.data.as_deref()) {
+        Ok(()) => Ok(()),
+        Err(why) => output::say(&format!("  cannot run here: {why}")),
+    }
+}
+
+fn repeat(
+    plan: &Plan,
+    args: &Args,
+    runtime: &tokio::runtime::Runtime,
+    interrupts: &Interrupts,
+) -> Result<Repeated, CliError> {
+    let drill = Drill {
+        plan: plan.clone(),
+        queue_prefix: args.queue_prefix.clone(),
+        timeout: args.patience.get(),
+        max_gap: args.max_gap.map(Period::get),
+        interrupts: interrupts.clone(),
+    };
+    let mut cluster = match &args.data {
+        Some(folder) => Local::open(&drill, folder, output::complain)?,
+        None => Local::create(&drill, args.policy.as_deref(), args.witness, output::complain)?,
+    };
+    output::complain(&format!("{}: {}", plan.name, plan.about));
+    let mut runs = Vec::new();
+    for _ in 0..args.repeat {
+        // A cluster that stays has a management page, which shows its drills.
+        let journal = args.data.as_deref().map(|folder| {
+            Journal::begin(folder, plan).map(Arc::new).map_err(CliError::file("write the drill log in", folder))
+        });
+        let journal = journal.transpose()?;
+        let say = |text: &str| {
+            output::complain(text);
+            journal.iter().for_each(|journal| journal.log(text));
+        };
+        let done = drill.run(&mut cluster, runtime, &say, journal.clone());
+        journal.iter().for_each(|journal| journal.end(&done));
+        match done {
+            Ok(report) => runs.push(report),
+            Err(error @ DrillError::NoMatchingNode(_)) => return Ok(Repeated::skipped(&plan.name, error.to_string())),
+            Err(DrillError::Interrupted) => return Err(DrillError::Interrupted.into()),
+            Err(error) => {
+                cluster.keep();
+                return Err(error.into());
+            }
+        }
+    }
+    let found = Repeated::of(&plan.name, runs);
+    if !found.passed {
+        cluster.keep();
+    }
+    Ok(found)
+}
+
+fn show(drill: &Repeated) -> Result<(), CliError> {
+    if let Some(why) = &drill.skipped {
+        return output::say(&format!("{}: skipped: {why}", drill.drill));
+    }
+    for report in &drill.runs {
+        show_run(report)?;
+    }
+    Ok(())
+}
+
+fn show_run(report: &Report) -> Result<(), CliError> {
+    let optional = |millis: Option<u64>| millis.map_or_else(|| "never".to_owned(), |millis| format!("{millis} ms"));
+    let rates = report.confirmed_per_second;
+    let rows = [
+        ("attempted", report.attempted.to_string()),
+        ("confirmed", report.confirmed.to_string()),
+        ("rejected", report.refused.to_string()),
+        ("delivered", report.delivered.to_string()),
+        ("lost (confirmed, never delivered)", report.lost.to_string()),
+        ("lost within the policy's limit, and reported", report.lost_as_told.to_string()),
+        ("duplicated", report.duplicated.to_string()),
+        ("duplicated after a lost connection", report.duplicated_by_reconnect.to_string()),
+        ("duplicated after an unclean takeover", report.duplicated_by_takeover.to_string()),
+        ("out of order", report.out_of_order.to_string()),
+        ("marked as redelivered", report.redelivered.to_string()),
+        ("connections lost on unaffected nodes", report.steady_connections_lost.to_string()),
+        ("connections lost on faulted nodes", report.hurt_connections_lost.to_string()),
+        ("longest confirm gap", format!("{} ms", report.longest_confirm_gap_ms)),
+        ("longest confirm gap on a faulted node", format!("{} ms", report.longest_confirm_gap_of_hurt_client_ms)),
+        ("longest delivery gap", format!("{} ms", report.longest_delivery_gap_ms)),
+        ("time to sync after the last repair", optional(report.back_in_sync_ms)),
+        ("time to sync after the first fault", optional(report.back_in_sync_since_fault_ms)),
+        ("confirms/s before the first fault", rates.before.to_string()),
+        ("confirms/s during catch-up", rates.catching_up.map_or_else(|| "-".to_owned(), |rate| rate.to_string())),
+        ("confirms/s after recovery", rates.after.to_string()),
+        ("peak memory of a node", report.most_memory.map_or_else(|| "-".to_owned(), output::bytes)),
+    ];
+    let (led, leads) = (&report.roles.leader, report.leader.as_deref().unwrap_or("none"));
+    output::table(
+        [&format!("{}: leader {led} before, {leads} after", report.drill), ""],
+        rows.map(|(name, value)| [name.to_owned(), value]),
+    )?;
+    for takeover in &report.takeovers {
+        output::say(&takeover.says)?;
+    }
+    for failure in &report.failures {
+        output::say(&format!("failed: {failure}"))?;
+    }
+    if report.passed { output::say("passed") } else { Ok(()) }
+}
+
+/// Shows a row per drill, with median and worst of its runs.
+fn summary(drills: &[Repeated]) -> Result<(), CliError> {
+    let figure = |figure: Option<Spread>| {
+        figure.map_or_else(|| "-".to_owned(), |figure| format!("{} / {}", figure.median, figure.worst))
+    };
+    let rows = drills.iter().map(|drill| {
+        let outcome = match (&drill.skipped, drill.passed) {
+            (Some(_), _) => "skipped",
+            (None, true) => "passed",
+            (None, false) => "failed",
+        };
+        [
+            drill.drill.clone(),
+            outcome.to_owned(),
+            drill.runs.len().to_string(),
+            drill.sum(|run| run.confirmed).to_string(),
+            drill.sum(|run| run.lost).to_string(),
+            drill.sum(|run| run.lost_as_told).to_string(),
+            drill.sum(|run| run.duplicated).to_string(),
+            drill.sum(|run| run.out_of_order).to_string(),
+            figure(drill.confirm_gap_ms),
+            figure(drill.delivery_gap_ms),
+            figure(drill.redundancy_ms),
+        ]
+    });
+    output::say("median / worst of the runs, in milliseconds:")?;
+    let header = [
+        "drill",
+        "outcome",
+        "runs",
+        "confirmed",
+        "lost",
+        "allowed loss",
+        "duplicated",
+        "out of order",
+        "confirm gap",
+        "delivery gap",
+        "time to sync",
+    ];
+    output::table(header, rows)
+}

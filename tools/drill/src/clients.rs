@@ -1,0 +1,267 @@
+//! A drill's clients: two publishers with confirms, and a consumer.
+//!
+//! Publisher 0 and the consumer connect to nodes without faults, if there are any, and must notice
+//! at most a pause. Publisher 1 connects to a node with faults. It reconnects and sends unconfirmed
+//! messages again, so some of its messages may arrive twice, but none may be lost.
+//!
+//! If backups refuse clients, all of these clients connect to the primary, and follow it when
+//! another node takes over.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use warren_amqp::uri::Uri;
+use warren_load::{
+    Consumer, ConsumerOutcome, ConsumerPlan, Gap, LoadError, Publisher, PublisherOutcome, PublisherPlan, Shared,
+    Topology, outcome,
+};
+use warren_local_cluster::Interrupts;
+
+use super::DrillError;
+use super::plan::{Consume, Load as LoadPlan, Plan, Roles};
+
+/// How often conditions are checked.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the consumer keeps running after the last message, to catch late duplicates.
+const LINGER: Duration = Duration::from_millis(500);
+
+/// Heartbeat in seconds of clients that follow a primary. It is short, so that they soon notice a
+/// silent primary and look for the new one.
+const HEARTBEAT: u16 = 1;
+/// After this long without a delivery, the drill asks the cluster whether the queue still has
+/// messages.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// The publisher on a node without faults.
+pub(super) const STEADY: u32 = 0;
+/// The publisher on a node with faults.
+pub(super) const AFFECTED: u32 = 1;
+/// The first publisher of [`super::Step::Publish`]; each such step has its own.
+const BULK: u32 = 2;
+
+/// Where clients connect: to nodes without faults (`steady`) and to those with faults (`affected`).
+#[derive(Clone, Debug)]
+pub(super) struct Endpoints {
+    pub(super) steady: Vec<Uri>,
+    pub(super) affected: Vec<Uri>,
+}
+
+impl Endpoints {
+    /// Sorts nodes by whether they get faults. `only_leader` means that only the leader's node serves clients.
+    pub(super) fn new(plan: &Plan, roles: &Roles, nodes: Vec<(String, Uri)>, only_leader: bool) -> Self {
+        if !only_leader {
+            let affected = roles.affected(&plan.step);
+            let (affected, steady): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|(name, _)| affected.contains(name));
+            let uris = |nodes: Vec<(String, Uri)>| nodes.into_iter().map(|(_, uri)| uri).collect();
+            return Self { steady: uris(steady), affected: uris(affected) };
+        }
+        if roles.moves(&plan.step) {
+            let follow = |(_, uri)| Uri { heartbeat: Some(HEARTBEAT), ..uri };
+            return Self { steady: Vec::new(), affected: nodes.into_iter().map(follow).collect() };
+        }
+        let leaders = nodes.into_iter().filter(|(name, _)| *name == roles.leader);
+        Self { steady: leaders.map(|(_, uri)| uri).collect(), affected: Vec::new() }
+    }
+
+    /// The nodes that the consumer, the steady publisher and the other publisher connect to, in the
+    /// order in which they try them.
+    fn lists(&self) -> [Vec<Uri>; 3] {
+        let all = |from: usize| {
+            let mut uris: Vec<Uri> = self.steady.iter().chain(&self.affected).cloned().collect();
+            let from = from % uris.len().max(1);
+            uris.rotate_left(from);
+            uris
+        };
+        let affected: Vec<Uri> = self.affected.iter().take(1).chain(self.steady.iter().rev()).cloned().collect();
+        match self.steady.as_slice() {
+            [] => [all(1), all(0), all(2)],
+            [one] => [vec![one.clone()], vec![one.clone()], affected],
+            [one, other, ..] => [vec![other.clone()], vec![one.clone()], affected],
+        }
+    }
+}
+
+/// The running clients.
+pub(super) struct Clients {
+    pub(super) shared: Arc<Shared>,
+    pub(super) gaps: Gaps,
+    publishers: Vec<JoinHandle<Result<PublisherOutcome, LoadError>>>,
+    bulk: Vec<PublisherOutcome>,
+    consumer: Option<JoinHandle<Result<ConsumerOutcome, LoadError>>>,
+    consumes: ConsumerPlan,
+    publishes: PublisherPlan,
+    interrupts: Interrupts,
+}
+
+/// The longest times without a confirm or a delivery.
+#[derive(Clone, Default)]
+pub(super) struct Gaps {
+    pub(super) confirms: Arc<Gap>,
+    pub(super) affected_confirms: Arc<Gap>,
+    pub(super) deliveries: Arc<Gap>,
+}
+
+/// What the clients published and consumed.
+pub(super) struct Done {
+    pub(super) published: Vec<PublisherOutcome>,
+    pub(super) consumed: ConsumerOutcome,
+}
+
+impl Clients {
+    pub(super) fn start(
+        load_plan: &LoadPlan,
+        timeout: Duration,
+        runtime: &Runtime,
+        run: u32,
+        topology: &Topology,
+        endpoints: &Endpoints,
+        interrupts: &Interrupts,
+    ) -> Self {
+        let shared = Arc::new(Shared::new(run));
+        let gaps = Gaps::default();
+        let [consumer, steady, affected] = endpoints.lists();
+        let plan = |id: u32, uris: Vec<Uri>| PublisherPlan {
+            id,
+            uris,
+            reconnect: true,
+            queue: topology.queue_of(0),
+            size: load_plan.size,
+            window: load_plan.window,
+            persistent: true,
+            messages: None,
+            rate: (load_plan.rate > 0).then(|| (f64::from(load_plan.rate), f64::from(id) / 2.0)),
+            timeout,
+        };
+        let publisher = |plan: PublisherPlan, gap: &Arc<Gap>| {
+            runtime.spawn(Publisher::run(plan, Arc::clone(&shared), vec![Arc::clone(gap)]))
+        };
+        let mut clients = Self {
+            publishes: plan(BULK, steady.clone()),
+            publishers: vec![
+                publisher(plan(STEADY, steady), &gaps.confirms),
+                publisher(plan(AFFECTED, affected), &gaps.affected_confirms),
+            ],
+            bulk: Vec::new(),
+            consumer: None,
+            consumes: ConsumerPlan {
+                uris: consumer,
+                is_stream: false,
+                reconnect: true,
+                queue: topology.queue_of(0),
+                prefetch: load_plan.prefetch,
+                no_ack: false,
+                timeout,
+            },
+            shared,
+            gaps,
+            interrupts: interrupts.clone(),
+        };
+        if load_plan.consume == Consume::Always {
+            clients.consume(runtime);
+        }
+        clients
+    }
+
+    fn consume(&mut self, runtime: &Runtime) {
+        if self.consumer.is_none() {
+            let (shared, gap) = (Arc::clone(&self.shared), Arc::clone(&self.gaps.deliveries));
+            self.consumer = Some(runtime.spawn(Consumer::run(self.consumes.clone(), shared, vec![gap])));
+        }
+    }
+
+    /// Publishes this many messages, and waits until they are confirmed.
+    pub(super) fn publish(&mut self, messages: u64, runtime: &Runtime) -> Result<(), DrillError> {
+        let id = BULK + u32::try_from(self.bulk.len()).unwrap_or_default();
+        let plan = PublisherPlan { id, messages: Some(messages), rate: None, ..self.publishes.clone() };
+        let publisher = runtime.spawn(Publisher::run(plan, Arc::clone(&self.shared), Vec::new()));
+        while !publisher.is_finished() {
+            self.wait(POLL_INTERVAL)?;
+        }
+        self.bulk.push(runtime.block_on(async { outcome(publisher.await) })?);
+        Ok(())
+    }
+
+    /// Whether messages flow. Also true if a client has given up, which [`Self::wait`] then
+    /// reports.
+    pub(super) fn flows(&self) -> bool {
+        let counts = self.shared.counts();
+        self.ended() || counts.confirmed > 0 && (self.consumer.is_none() || counts.delivered > 0)
+    }
+
+    /// Waits for this long, but fails as soon as a client has given up.
+    pub(super) fn wait(&self, time: Duration) -> Result<(), DrillError> {
+        let until = Instant::now() + time;
+        loop {
+            self.check()?;
+            if self.ended() {
+                return Err(DrillError::ClientStopped);
+            }
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Ok(());
+            }
+            std::thread::sleep(left.min(POLL_INTERVAL));
+        }
+    }
+
+    fn check(&self) -> Result<(), DrillError> {
+        if self.interrupts.count() > 0 { Err(DrillError::Interrupted) } else { Ok(()) }
+    }
+
+    fn ended(&self) -> bool {
+        self.consumer.as_ref().is_some_and(JoinHandle::is_finished)
+            || self.publishers.iter().any(JoinHandle::is_finished)
+    }
+
+    /// Forgets pauses from before the first fault.
+    pub(super) fn restart_gaps(&self) {
+        for gap in [&self.gaps.confirms, &self.gaps.affected_confirms, &self.gaps.deliveries] {
+            gap.restart(self.shared.now());
+        }
+    }
+
+    /// Stops the publishers first. The consumer stops when it has all confirmed messages, when
+    /// nothing has come for `timeout`, or when the queue is empty (`is_left` returns false).
+    pub(super) fn stop(
+        mut self,
+        timeout: Duration,
+        runtime: &Runtime,
+        is_left: impl Fn() -> bool,
+    ) -> Result<Done, DrillError> {
+        self.shared.stop_publishing.store(true, Ordering::Relaxed);
+        while !self.publishers.iter().all(JoinHandle::is_finished) {
+            self.check()?;
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let mut published = Vec::new();
+        for publisher in std::mem::take(&mut self.publishers) {
+            published.push(runtime.block_on(async { outcome(publisher.await) }));
+        }
+        self.consume(runtime);
+        let mut last = self.shared.counts();
+        while !self.ended() && last.delivered < self.shared.counts().confirmed {
+            self.check()?;
+            let now = self.shared.counts();
+            if now.delivered != last.delivered {
+                last = now;
+            }
+            let silence = Duration::from_nanos(now.at.saturating_sub(last.at));
+            if silence > timeout || silence > SILENCE && !is_left() {
+                break;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        std::thread::sleep(LINGER);
+        self.shared.stop_consuming.store(true, Ordering::Relaxed);
+        let consumed = match self.consumer {
+            Some(consumer) => runtime.block_on(async { outcome(consumer.await) })?,
+            None => ConsumerOutcome::default(),
+        };
+        let mut published = published.into_iter().collect::<Result<Vec<_>, LoadError>>()?;
+        published.extend(self.bulk);
+        Ok(Done { published, consumed })
+    }
+}

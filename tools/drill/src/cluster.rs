@@ -1,0 +1,107 @@
+//! The interface between a drill and its cluster.
+
+use std::time::Duration;
+
+use warren_amqp::uri::Uri;
+use warren_http_client::model::QueueRow;
+
+use crate::FaultError;
+
+/// One fault or repair, of a node or of the network.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Fault {
+    /// Kills the process, as `kill -9` does.
+    Kill(String),
+    /// Asks the node to stop, and waits until it has.
+    Stop(String),
+    /// Starts the node again, without waiting until it serves clients.
+    Start(String),
+    /// Freezes the process with SIGSTOP.
+    Freeze(String),
+    /// Continues a frozen process with SIGCONT.
+    Thaw(String),
+    /// Deletes the data of a node that is down.
+    Wipe(String),
+    /// Cuts the end off the write-ahead log of a node that is down.
+    Tear(String),
+    /// Fills the node's disk.
+    Fill(String),
+    /// Frees the node's disk again.
+    Free(String),
+    /// Drops all packets from the first node to the second.
+    Cut(String, String),
+    /// Ends all faults of the network: packets arrive again, without delay.
+    Heal,
+    /// Delays packets to the node by this time, and drops this percentage of them.
+    Slow(String, Duration, u32),
+    /// Drops this percentage of the packets to the node.
+    Lose(String, u32),
+    /// Moves the node's leaders to other nodes. Done when it leads nothing that they could lead.
+    Drain(String),
+    /// Lets the node lead queues again.
+    Undrain(String),
+    /// Spreads leaders evenly.
+    Rebalance,
+    /// Sets the node's wall clock this many seconds ahead of the true time.
+    Jump(String, i64),
+}
+
+impl Fault {
+    /// The fault that undoes this one, if a cluster that outlives the drill needs that.
+    #[must_use]
+    pub fn repair(&self) -> Option<Self> {
+        match self {
+            Self::Kill(node) | Self::Stop(node) => Some(Self::Start(node.clone())),
+            Self::Freeze(node) => Some(Self::Thaw(node.clone())),
+            Self::Drain(node) => Some(Self::Undrain(node.clone())),
+            _ => None,
+        }
+    }
+}
+
+/// A cluster to inject faults into.
+pub trait Cluster {
+    /// The nodes' names, and where clients connect to them.
+    fn nodes(&self) -> Vec<(String, Uri)>;
+
+    /// Whether a node is a witness, which never has clients.
+    fn is_witness(&self, node: &str) -> bool;
+
+    /// Injects or repairs a fault.
+    ///
+    /// # Errors
+    /// The node is unknown, or the system refuses the operation.
+    fn inject(&mut self, fault: &Fault) -> Result<(), FaultError>;
+
+    /// A queue of the default virtual host, as this node sees it at the moment.
+    ///
+    /// # Errors
+    /// The node did not respond.
+    fn queue(&self, node: &str, queue: &str) -> Result<Option<QueueRow>, FaultError>;
+
+    /// Whether this node serves clients of the default virtual host; false if it sends them to a
+    /// primary.
+    ///
+    /// # Errors
+    /// The node did not respond, or serves no clients at all.
+    fn accepts_clients(&self, node: &str) -> Result<bool, FaultError>;
+
+    /// The peak memory use of this node's process, in bytes, if it runs.
+    fn peak_memory(&self, node: &str) -> Option<u64>;
+
+    /// The node that leads the catalog, as this node sees it at the moment.
+    ///
+    /// # Errors
+    /// The node did not respond.
+    fn raft_leader(&self, node: &str) -> Result<Option<String>, FaultError>;
+}
+
+/// The queue, as seen by the first node that answers.
+pub(super) fn find_queue(cluster: &impl Cluster, queue: &str) -> Option<QueueRow> {
+    cluster.nodes().iter().find_map(|(name, _)| cluster.queue(name, queue).ok().flatten())
+}
+
+/// Whether all mirrors are in sync, or trail the leader by no more than `max-lag`.
+pub(super) fn is_in_sync(row: &QueueRow) -> bool {
+    row.mirrors.iter().all(|mirror| row.in_sync.contains(mirror) || row.trailing.contains_key(mirror))
+}

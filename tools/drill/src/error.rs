@@ -1,0 +1,136 @@
+//! Errors of drills.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use warren_http_client::ClientError;
+use warren_load::LoadError;
+use warren_local_cluster::ClusterError;
+
+/// Why a drill could not be carried out. Misbehaviour of the cluster is in the report instead.
+#[derive(Debug, thiserror::Error)]
+pub enum DrillError {
+    /// The load generator failed.
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// The drill's file is invalid.
+    #[error("invalid drill: {0}")]
+    Plan(String),
+    /// A step needs a node that the queue does not have, such as a second mirror.
+    #[error("no node matches the step: {0}")]
+    NoMatchingNode(String),
+    /// A fault could not be injected or repaired, or the cluster did not answer.
+    #[error(transparent)]
+    Cluster(#[from] FaultError),
+    /// A publisher or the consumer stopped before the end of the drill.
+    #[error("a drill client gave up")]
+    ClientStopped,
+    /// The user interrupted the drill.
+    #[error("interrupted")]
+    Interrupted,
+    /// Something that the drill needs, such as mirrors in sync, took too long.
+    #[error("timed out after {seconds} s waiting for {what}")]
+    Timeout {
+        /// What the drill waited for.
+        what: &'static str,
+        /// How long it waited.
+        seconds: u64,
+    },
+}
+
+/// Why a cluster could not be set up or queried, or a fault could not be injected or repaired.
+#[derive(Debug, thiserror::Error)]
+pub enum FaultError {
+    /// A node's files or process could not be managed.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// A request to a node failed.
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    /// An external program failed.
+    #[error("{command}: {reason}")]
+    Command {
+        /// The command line.
+        command: String,
+        /// The program's standard error, or why it did not start.
+        reason: String,
+    },
+    /// A file could not be read, parsed or written.
+    #[error("{}: {error}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+    /// The netfilter queue that delays packets could not be opened.
+    #[error(transparent)]
+    PacketQueue(io::Error),
+    /// libfaketime is not installed.
+    #[error("changing a node's clock requires libfaketime, which is not installed")]
+    NoFaketime,
+    /// This data directory has no log to truncate.
+    #[error("{} has no write-ahead log", .0.display())]
+    NoLog(PathBuf),
+    /// The cluster has no node of this name.
+    #[error("there is no node {name} in {}", directory.display())]
+    UnknownNode {
+        /// The name.
+        name: String,
+        /// The cluster's directory.
+        directory: PathBuf,
+    },
+    /// A step needs a network of namespaces, but the drill does not ask for one.
+    #[error("the nodes have no network namespaces")]
+    NoNetwork,
+    /// This node's process is not running.
+    #[error("{0} is not running")]
+    NotRunning(String),
+    /// This node did not exit within this many seconds.
+    #[error("{0} did not exit within {1} s")]
+    StopTimeout(String, u64),
+    /// This node was not drained within this many seconds.
+    #[error("{0} still leads queues after {1} s")]
+    DrainTimeout(String, u64),
+    /// The node has not applied the policy file yet.
+    #[error("no policies are in effect")]
+    NoPolicies,
+    /// A new node did not reach a state in time.
+    #[error("not every node {state}: {node}: {cause}")]
+    StartTimeout {
+        /// The expected state, such as `is ready`.
+        state: &'static str,
+        /// The node.
+        node: String,
+        /// The result of the last check.
+        cause: Box<FaultError>,
+    },
+}
+
+impl FaultError {
+    /// For `map_err`: an operation on this file failed.
+    pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let path = path.to_owned();
+        move |error| Self::File { path, error }
+    }
+}
+
+/// Why a drill cannot run on this machine or cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum Unsupported {
+    /// The drill cannot use an existing cluster, because it changes the nodes' environment.
+    #[error("the drill needs nodes with their own networks, disks or clocks; omit --data")]
+    NeedsOwnNodes,
+    /// The drill cannot use an existing cluster, because it does not delete its idle queues.
+    #[error("the drill leaves too many queues behind for an existing cluster; omit --data")]
+    LeavesQueues,
+    /// The process is not privileged.
+    #[error("creating network namespaces and disks requires root")]
+    NeedsRoot,
+    /// A trial of this operation failed.
+    #[error("cannot {0}: {1}")]
+    Probe(&'static str, FaultError),
+    /// A prerequisite is missing.
+    #[error(transparent)]
+    Missing(#[from] FaultError),
+}

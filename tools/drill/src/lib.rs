@@ -1,0 +1,32 @@
+//! Drills: fault injection under load, with every message accounted for. A drill sees its cluster
+//! only through [`Cluster`], which [`Local`] implements for clusters on this machine.
+//!
+//! - `plan`: the steps and the load of a drill; `run` executes them
+//! - `clients`: the publishers and the consumer; `idle`: additional idle queues
+//! - `recorder`: counters over time, and the time of each fault; `journal`: saves them for the management UI
+//! - `report`: the results; `loss`: which losses the policy allows
+//! - `repeat`: aggregates several runs; `html`: renders them as a page
+
+mod clients;
+mod cluster;
+mod error;
+mod html;
+mod idle;
+mod journal;
+mod local;
+mod loss;
+mod plan;
+mod recorder;
+mod repeat;
+mod report;
+mod run;
+
+pub use cluster::{Cluster, Fault};
+pub use error::{DrillError, FaultError, Unsupported};
+pub use html::page;
+pub use journal::Journal;
+pub use local::Local;
+pub use plan::{Consume, Load, Plan, Roles, Step, Who};
+pub use repeat::{Repeated, Spread};
+pub use report::{Rates, Report};
+pub use run::Drill;

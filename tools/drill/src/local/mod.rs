@@ -1,0 +1,397 @@
+//! The cluster on this machine that a drill uses: an existing one, or three temporary nodes.
+
+mod clock;
+mod command;
+mod delay;
+mod disk;
+mod network;
+
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use warren_amqp::uri::Uri;
+use warren_http_client::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
+use warren_http_client::{Client, encode};
+use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, process};
+
+use self::network::Network;
+use crate::{Cluster, Drill, DrillError, Fault, FaultError, Plan, Step, Unsupported};
+
+/// How many nodes a cluster has that is made for a drill.
+const NODES: usize = 3;
+/// How long a node may take to stop, and all nodes to serve.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of requests; it is short, since a node may be frozen.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A cluster on this machine.
+pub struct Local {
+    layout: Layout,
+    network: Option<Network>,
+    /// The directory of a cluster that was made for the drill, to be removed at the end.
+    temporary: Option<PathBuf>,
+    disks: Vec<PathBuf>,
+    /// Whether nodes have their own wall clocks.
+    clocks: bool,
+    /// The repairs that an existing cluster still needs if the drill ends early.
+    repairs: Vec<Fault>,
+    /// The nodes that the drill has started. One that hangs early has no pid file.
+    started: Vec<Child>,
+    /// How long a drain may take.
+    drain_timeout: Duration,
+    /// Receives messages about the cleanup, which cannot return errors.
+    warn: fn(&str),
+}
+
+fn jumps(plan: &Plan) -> bool {
+    plan.step.iter().any(|step| matches!(step, Step::Jump { .. }))
+}
+
+impl Local {
+    /// Checks that the drill can run on this machine, and on the existing cluster in `data` if given.
+    ///
+    /// # Errors
+    /// The missing prerequisite.
+    pub fn check_prerequisites(plan: &Plan, data: Option<&Path>) -> Result<(), Unsupported> {
+        let clocks = jumps(plan);
+        if (plan.network || plan.disk.is_some() || clocks) && data.is_some() {
+            return Err(Unsupported::NeedsOwnNodes);
+        }
+        if plan.queues > 0 && data.is_some() {
+            return Err(Unsupported::LeavesQueues);
+        }
+        if clocks {
+            clock::library()?;
+        }
+        if (plan.network || plan.disk.is_some()) && !rustix::process::geteuid().is_root() {
+            return Err(Unsupported::NeedsRoot);
+        }
+        if plan.network {
+            let slow = plan.step.iter().any(|step| matches!(step, Step::Slow { .. }));
+            let lossy = plan.step.iter().any(|step| matches!(step, Step::Lose { .. }));
+            Network::probe(slow, lossy)?;
+        }
+        Ok(())
+    }
+
+    /// Opens an existing cluster. `warn` receives messages about the cleanup.
+    ///
+    /// # Errors
+    /// The directory contains no valid cluster.
+    pub fn open(drill: &Drill, directory: &Path, warn: fn(&str)) -> Result<Self, ClusterError> {
+        Ok(Self::new(drill, Layout::open(directory)?, warn))
+    }
+
+    fn new(drill: &Drill, layout: Layout, warn: fn(&str)) -> Self {
+        Self {
+            layout,
+            network: None,
+            temporary: None,
+            disks: Vec::new(),
+            clocks: false,
+            repairs: Vec::new(),
+            started: Vec::new(),
+            drain_timeout: drill.timeout,
+            warn,
+        }
+    }
+
+    /// Starts three temporary nodes with this policy file. With `witness`, the third only votes. `warn`
+    /// receives messages about the cleanup.
+    ///
+    /// # Errors
+    /// The nodes or their environment cannot be set up, or the user interrupts.
+    pub fn create(drill: &Drill, policy: Option<&Path>, witness: bool, warn: fn(&str)) -> Result<Self, DrillError> {
+        let Drill { plan, interrupts, .. } = drill;
+        let directory = std::env::temp_dir().join(format!("warren-drill-{:08x}", rand::random::<u32>()));
+        let network = plan.network.then(|| Network::create(NODES)).transpose()?;
+        let mut settings: Vec<(String, String)> = plan.settings.clone().into_iter().collect();
+        if network.is_some() {
+            // Clients connect over the bridge, not over loopback.
+            settings.push(("users.loopback-only".to_owned(), "[]".to_owned()));
+        }
+        let options = Options {
+            nodes: Some(NODES),
+            amqp_port: Some(0),
+            http_port: Some(0),
+            policy,
+            settings: &settings,
+            witness,
+        };
+        let layout = Layout::open_or_create(&directory, &options).map_err(FaultError::from)?;
+        let mut local = Self::new(drill, layout, warn);
+        (local.network, local.temporary, local.clocks) = (network, Some(directory), jumps(plan));
+        if let Some(network) = &local.network {
+            for (node, address) in local.layout.nodes.iter().zip(network.addresses()) {
+                network::listen(&node.config_file(), *address, network.addresses())?;
+            }
+            local.layout = Layout::open(&local.layout.directory).map_err(FaultError::from)?;
+        }
+        if let Some(size) = plan.disk {
+            for node in &local.layout.nodes {
+                disk::mount(&node.config.node.data, size.get())?;
+                local.disks.push(node.config.node.data.clone());
+            }
+        }
+        let names: Vec<String> = local.layout.nodes.iter().map(|node| node.name.clone()).collect();
+        for name in &names {
+            local.start(name)?;
+        }
+        local.wait_until("is ready", interrupts, |node| local.view(&node.name).map(drop))?;
+        if policy.is_some() {
+            local.wait_until("has applied the policies", interrupts, |node| {
+                let view: PoliciesView = Self::client(node).get("/api/policies", &[])?;
+                if view.policies.is_empty() { Err(FaultError::NoPolicies) } else { Ok(()) }
+            })?;
+        }
+        Ok(local)
+    }
+
+    /// Stops the nodes but keeps their directory, so that the user can find out what went wrong.
+    pub fn keep(&mut self) {
+        if let Some(directory) = self.temporary.take() {
+            (self.warn)(&format!("the nodes' logs and data are kept in {}", directory.display()));
+            self.down();
+        }
+    }
+
+    /// Waits until `check` succeeds for every node; `state` describes this in errors.
+    fn wait_until(
+        &self,
+        state: &'static str,
+        interrupts: &Interrupts,
+        check: impl Fn(&Node) -> Result<(), FaultError>,
+    ) -> Result<(), DrillError> {
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        for node in &self.layout.nodes {
+            while let Err(error) = check(node) {
+                if interrupts.count() > 0 {
+                    return Err(DrillError::Interrupted);
+                }
+                if Instant::now() > deadline {
+                    let (node, cause) = (node.name.clone(), Box::new(error));
+                    return Err(FaultError::StartTimeout { state, node, cause }.into());
+                }
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    fn down(&mut self) {
+        // Frozen nodes are killed, too. If this fails, removing the directory fails and reports it.
+        self.started.retain_mut(|node| node.kill().is_ok());
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        while self.started.iter_mut().any(|node| matches!(node.try_wait(), Ok(None))) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        for mount in &self.disks {
+            disk::unmount(mount);
+        }
+    }
+
+    fn node(&self, name: &str) -> Result<&Node, FaultError> {
+        let found = self.layout.nodes.iter().find(|node| node.config.node.name == name);
+        found.ok_or_else(|| self.unknown(name))
+    }
+
+    fn index_of(&self, name: &str) -> Result<usize, FaultError> {
+        let found = self.layout.nodes.iter().position(|node| node.config.node.name == name);
+        found.ok_or_else(|| self.unknown(name))
+    }
+
+    fn unknown(&self, name: &str) -> FaultError {
+        FaultError::UnknownNode { name: name.to_owned(), directory: self.layout.directory.clone() }
+    }
+
+    fn network(&mut self) -> Result<&mut Network, FaultError> {
+        self.network.as_mut().ok_or(FaultError::NoNetwork)
+    }
+
+    fn signal(&self, name: &str, signal: Signal, action: &'static str) -> Result<(), FaultError> {
+        let node = self.node(name)?;
+        let pid = process::running(node).ok_or_else(|| FaultError::NotRunning(name.to_owned()))?;
+        process::signal(pid, signal, action).map_err(FaultError::from)
+    }
+
+    fn start(&mut self, name: &str) -> Result<(), FaultError> {
+        let node = self.node(name)?;
+        // A process that was just killed may not be gone yet.
+        self.wait_for_exit(name)?;
+        let mut within = match &self.network {
+            Some(network) => network.prefix(self.index_of(name)?),
+            None => Vec::new(),
+        };
+        if self.clocks {
+            within.extend(clock::prefix(&node.directory)?);
+        }
+        // The node may outlive the drill, so nobody waits for it. It writes its own pid file.
+        let started = process::start_within(&within, node)?;
+        self.started.push(started);
+        Ok(())
+    }
+
+    fn wait_for_exit(&self, name: &str) -> Result<(), FaultError> {
+        let node = self.node(name)?;
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        while process::running(node).is_some() {
+            if Instant::now() > deadline {
+                return Err(FaultError::StopTimeout(name.to_owned(), PROCESS_TIMEOUT.as_secs()));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    fn client(node: &Node) -> Client {
+        Client::with_timeout(node.target(), REQUEST_TIMEOUT)
+    }
+
+    fn drain(&self, name: &str) -> Result<(), FaultError> {
+        let client = Self::client(self.node(name)?);
+        let mut view: DrainView = client.put(&drain_path(name), &())?;
+        let deadline = Instant::now() + self.drain_timeout;
+        while view.moving + view.waiting > 0 {
+            if Instant::now() > deadline {
+                return Err(FaultError::DrainTimeout(name.to_owned(), self.drain_timeout.as_secs()));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+            view = client.get(&drain_path(name), &[])?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, fault: &Fault) -> Result<(), FaultError> {
+        match fault {
+            // A node that has already exited, as on a full disk, counts as killed.
+            Fault::Kill(node) if process::running(self.node(node)?).is_none() => Ok(()),
+            Fault::Kill(node) => self.signal(node, Signal::KILL, "kill"),
+            Fault::Stop(node) => {
+                let stopped = process::stop(std::slice::from_ref(self.node(node)?), PROCESS_TIMEOUT, &|| false);
+                match stopped?.as_slice() {
+                    [(_, process::End::Clean)] => Ok(()),
+                    [] => Err(FaultError::NotRunning(node.clone())),
+                    _ => Err(FaultError::StopTimeout(node.clone(), PROCESS_TIMEOUT.as_secs())),
+                }
+            }
+            Fault::Start(node) => self.start(node),
+            Fault::Freeze(node) => self.signal(node, Signal::STOP, "freeze"),
+            Fault::Thaw(node) => self.signal(node, Signal::CONT, "thaw"),
+            Fault::Wipe(node) => {
+                self.wait_for_exit(node)?;
+                disk::wipe(&self.node(node)?.config.node.data)
+            }
+            Fault::Tear(node) => {
+                self.wait_for_exit(node)?;
+                disk::tear(&self.node(node)?.config.node.data)
+            }
+            Fault::Fill(node) => disk::fill(&self.node(node)?.config.node.data),
+            Fault::Free(node) => disk::free(&self.node(node)?.config.node.data),
+            Fault::Cut(from, to) => {
+                let (from, to) = (self.index_of(from)?, self.index_of(to)?);
+                self.network()?.cut(from, to)
+            }
+            Fault::Heal => self.network()?.heal(),
+            Fault::Slow(node, delay, loss) => {
+                let node = self.index_of(node)?;
+                self.network()?.slow(node, *delay, *loss)
+            }
+            Fault::Lose(node, percent) => {
+                let node = self.index_of(node)?;
+                self.network()?.lose(node, *percent)
+            }
+            Fault::Drain(node) => self.drain(node),
+            Fault::Undrain(node) => {
+                let undrained: Result<DrainView, _> = Self::client(self.node(node)?).delete(&drain_path(node), &[]);
+                undrained.map(drop).map_err(FaultError::from)
+            }
+            Fault::Rebalance => {
+                let first =
+                    self.layout.nodes.first().ok_or_else(|| ClusterError::NoCluster(self.layout.directory.clone()))?;
+                let moves: Result<Vec<MoveRow>, _> = Self::client(first).post("/api/queues/rebalance", &());
+                moves.map(drop).map_err(FaultError::from)
+            }
+            Fault::Jump(node, seconds) => clock::set(&self.node(node)?.directory, *seconds),
+        }
+    }
+
+    fn view(&self, node: &str) -> Result<ClusterView, FaultError> {
+        Self::client(self.node(node)?).get("/api/nodes", &[]).map_err(FaultError::from)
+    }
+}
+
+fn drain_path(node: &str) -> String {
+    format!("/api/nodes/{}/drain", encode(node))
+}
+
+impl Drop for Local {
+    fn drop(&mut self) {
+        if let Some(directory) = self.temporary.take() {
+            self.down();
+            if let Err(error) = std::fs::remove_dir_all(&directory) {
+                (self.warn)(&format!("cannot remove {}: {error}", directory.display()));
+            }
+        }
+        // In reverse order: a node that was frozen and then killed must be started before it is
+        // thawed.
+        for repair in std::mem::take(&mut self.repairs).into_iter().rev() {
+            if let Err(error) = self.apply(&repair) {
+                (self.warn)(&format!("cannot restore the cluster's previous state: {error}"));
+            }
+        }
+    }
+}
+
+impl Cluster for Local {
+    fn nodes(&self) -> Vec<(String, Uri)> {
+        let uri = |node: &Node| Uri {
+            username: node.config.users.default_user.clone(),
+            password: node.config.users.default_password.expose().to_owned(),
+            ..Uri::guest(&node.config.amqp.listen.to_string())
+        };
+        self.layout.nodes.iter().map(|node| (node.config.node.name.clone(), uri(node))).collect()
+    }
+
+    fn is_witness(&self, node: &str) -> bool {
+        self.node(node).is_ok_and(|node| node.config.node.votes_only)
+    }
+
+    fn inject(&mut self, fault: &Fault) -> Result<(), FaultError> {
+        let repair = fault.repair().filter(|_| self.temporary.is_none());
+        self.repairs.retain(|known| known != fault && Some(known) != repair.as_ref());
+        self.repairs.extend(repair);
+        self.apply(fault)
+    }
+
+    fn queue(&self, node: &str, queue: &str) -> Result<Option<QueueRow>, FaultError> {
+        let client = Self::client(self.node(node)?);
+        let rows: Vec<QueueRow> = client.get("/api/queues", &[("vhost", "/"), ("name", queue)])?;
+        Ok(rows.into_iter().find(|row| row.name == queue))
+    }
+
+    fn accepts_clients(&self, node: &str) -> Result<bool, FaultError> {
+        let client = Self::client(self.node(node)?);
+        // `/health/primary` also fails if the node does not serve at all, so this is ruled out
+        // first.
+        let _: HealthView = client.get("/health", &[])?;
+        match client.get::<HealthView>("/health/primary", &[]) {
+            Ok(_) => Ok(true),
+            Err(error) if error.status() == Some(503) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn peak_memory(&self, node: &str) -> Option<u64> {
+        let pid = process::running(self.node(node).ok()?)?;
+        let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+        line.split_whitespace().next()?.parse::<u64>().ok().map(|kibibytes| kibibytes * 1024)
+    }
+
+    fn raft_leader(&self, node: &str) -> Result<Option<String>, FaultError> {
+        self.view(node).map(|view| view.raft_leader)
+    }
+}

@@ -1,0 +1,237 @@
+//! A network for a drill: each node has its own network namespace, and a bridge joins them. The
+//! drill makes and removes all this, and leaves the machine's own network alone. To cut off one
+//! direction between two nodes, one of them sends its packets for the other to a hardware address
+//! that no device has.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use toml_edit::{Array, DocumentMut, value};
+use warren_local_cluster::ClusterError;
+
+use super::command::run;
+use super::delay::{self, Delay};
+use crate::{FaultError, Unsupported};
+
+/// A hardware address that no device has.
+const UNUSED_MAC: &str = "02:00:00:00:00:ff";
+/// All nodes use the same ports, since each has its own address.
+const AMQP: u16 = 5672;
+const HTTP: u16 = 15672;
+const PEER: u16 = 5680;
+const MEMBERSHIP: u16 = 5681;
+/// Linux's default. BBR, which some machines prefer, takes ten seconds to accept that a network has
+/// become slow, and sends next to nothing until then.
+const CONGESTION_CONTROL: &str = "cubic";
+
+/// The last octet of this machine's own address.
+const HOST_OCTET: u8 = 254;
+
+fn host([a, b, c]: [u8; 3], last: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(a, b, c, last))
+}
+
+fn node_address(subnet: [u8; 3], index: usize) -> IpAddr {
+    host(subnet, u8::try_from(index + 1).unwrap_or(u8::MAX))
+}
+
+/// The network of a drill; dropping this value removes it.
+pub(super) struct Network {
+    /// Prefix of the names of its namespaces and devices.
+    name: String,
+    /// The first three bytes of all addresses.
+    subnet: [u8; 3],
+    addresses: Vec<IpAddr>,
+    cut: Vec<(usize, usize)>,
+    /// Nodes whose packets are dropped or delayed, and the thread that delays them.
+    impaired: Vec<(usize, Option<Delay>)>,
+}
+
+impl Network {
+    /// Checks that this machine can create namespaces, and delay or drop packets if required.
+    pub(super) fn probe(slow: bool, lossy: bool) -> Result<(), Unsupported> {
+        let probe = Self::new(0);
+        let name = format!("{}p", probe.name);
+        run("ip", &["netns", "add", &name]).map_err(|error| Unsupported::Probe("create a network namespace", error))?;
+        let delayed = if slow { delay_packets(&name, Duration::from_millis(1)).map(drop) } else { Ok(()) };
+        let lost = if lossy { drop_packets(&name, 1) } else { Ok(()) };
+        run("ip", &["netns", "del", &name])?;
+        delayed.map_err(|error| Unsupported::Probe("delay packets", error))?;
+        lost.map_err(|error| Unsupported::Probe("drop packets", error))
+    }
+
+    fn new(nodes: usize) -> Self {
+        let number: u16 = rand::random();
+        let [third, _] = number.to_be_bytes();
+        let subnet = [10, 213, third];
+        let addresses = (0..nodes).map(|node| node_address(subnet, node));
+        // The names of devices have at most 15 characters.
+        Self {
+            name: format!("wd{number:04x}"),
+            subnet,
+            addresses: addresses.collect(),
+            cut: Vec::new(),
+            impaired: Vec::new(),
+        }
+    }
+
+    /// Creates a network for this many nodes.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub(super) fn create(nodes: usize) -> Result<Self, FaultError> {
+        let network = Self::new(nodes);
+        let bridge = network.bridge();
+        run("ip", &["link", "add", &bridge, "type", "bridge"])?;
+        run("ip", &["link", "set", &bridge, "up"])?;
+        network.assign_address(&[], &bridge, host(network.subnet, HOST_OCTET))?;
+        for (node, address) in network.addresses.iter().enumerate() {
+            let (namespace, outer, inner) =
+                (network.namespace(node), network.end(node), format!("{}i", network.end(node)));
+            run("ip", &["netns", "add", &namespace])?;
+            run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", &inner])?;
+            run("ip", &["link", "set", &inner, "netns", &namespace])?;
+            run("ip", &["link", "set", &outer, "master", &bridge])?;
+            run("ip", &["link", "set", &outer, "up"])?;
+            run("ip", &["-n", &namespace, "link", "set", &inner, "name", "eth0"])?;
+            run("ip", &["-n", &namespace, "link", "set", "eth0", "up"])?;
+            network.assign_address(&["-n", &namespace], "eth0", *address)?;
+            run("ip", &["-n", &namespace, "link", "set", "lo", "up"])?;
+        }
+        Ok(network)
+    }
+
+    /// Gives a device its address, and a route to the other nodes.
+    fn assign_address(&self, within: &[&str], device: &str, address: IpAddr) -> Result<(), FaultError> {
+        let (own, subnet) = (format!("{address}/24"), format!("{}/24", host(self.subnet, 0)));
+        run("ip", &[within, &["addr", "add", &own, "dev", device, "noprefixroute"]].concat())?;
+        let route = ["route", "add", &subnet, "dev", device, "congctl", CONGESTION_CONTROL];
+        run("ip", &[within, &route].concat())
+    }
+
+    fn bridge(&self) -> String {
+        format!("{}br", self.name)
+    }
+
+    fn namespace(&self, node: usize) -> String {
+        format!("{}n{node}", self.name)
+    }
+
+    fn end(&self, node: usize) -> String {
+        format!("{}v{node}", self.name)
+    }
+
+    pub(super) fn addresses(&self) -> &[IpAddr] {
+        &self.addresses
+    }
+
+    fn address(&self, node: usize) -> String {
+        node_address(self.subnet, node).to_string()
+    }
+
+    /// The command prefix that runs a program in this node's namespace.
+    pub(super) fn prefix(&self, node: usize) -> Vec<String> {
+        ["ip", "netns", "exec", &self.namespace(node)].map(str::to_owned).into()
+    }
+
+    /// Drops all packets from the first node to the second.
+    pub(super) fn cut(&mut self, from: usize, to: usize) -> Result<(), FaultError> {
+        let to_address = self.address(to);
+        let namespace = self.namespace(from);
+        run(
+            "ip",
+            &[
+                "-n",
+                &namespace,
+                "neigh",
+                "replace",
+                &to_address,
+                "lladdr",
+                UNUSED_MAC,
+                "dev",
+                "eth0",
+                "nud",
+                "permanent",
+            ],
+        )?;
+        self.cut.push((from, to));
+        Ok(())
+    }
+
+    /// Delays packets to a node by this time, and drops this percentage of them.
+    pub(super) fn slow(&mut self, node: usize, delay: Duration, loss: u32) -> Result<(), FaultError> {
+        self.lose(node, loss)?;
+        let delay = delay_packets(&self.namespace(node), delay)?;
+        self.impaired.push((node, Some(delay)));
+        Ok(())
+    }
+
+    /// Drops this percentage of the packets to a node.
+    pub(super) fn lose(&mut self, node: usize, percent: u32) -> Result<(), FaultError> {
+        if percent > 0 {
+            drop_packets(&self.namespace(node), percent)?;
+            self.impaired.push((node, None));
+        }
+        Ok(())
+    }
+
+    /// Ends all cuts, delays and losses.
+    pub(super) fn heal(&mut self) -> Result<(), FaultError> {
+        for (from, to) in std::mem::take(&mut self.cut) {
+            let address = self.address(to);
+            run("ip", &["-n", &self.namespace(from), "neigh", "del", &address, "dev", "eth0"])?;
+        }
+        for (node, delay) in std::mem::take(&mut self.impaired) {
+            run("ip", &["netns", "exec", &self.namespace(node), "iptables", "--flush", "INPUT"])?;
+            drop(delay);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        // If a part was never made, removing it fails, which is fine.
+        for node in 0..self.addresses.len() {
+            let _ = run("ip", &["netns", "del", &self.namespace(node)]);
+            let _ = run("ip", &["link", "del", &self.end(node)]);
+        }
+        if !self.addresses.is_empty() {
+            let _ = run("ip", &["link", "del", &self.bridge()]);
+        }
+    }
+}
+
+/// Adds a rule for packets that arrive in a namespace.
+fn filter(namespace: &str, rule: &[&str]) -> Result<(), FaultError> {
+    // Not for packets that a node sends to itself.
+    let add = ["netns", "exec", namespace, "iptables", "--append", "INPUT", "!", "--in-interface", "lo"];
+    run("ip", &[&add, rule].concat())
+}
+
+/// Drops packets where they arrive. If they were dropped where they are sent, the sender would see
+/// an error instead of a loss.
+fn drop_packets(namespace: &str, percent: u32) -> Result<(), FaultError> {
+    let probability = format!("{}", f64::from(percent) / 100.0);
+    filter(namespace, &["--match", "statistic", "--mode", "random", "--probability", &probability, "--jump", "DROP"])
+}
+
+fn delay_packets(namespace: &str, delay: Duration) -> Result<Delay, FaultError> {
+    let delay = Delay::start(namespace, delay)?;
+    filter(namespace, &["--jump", "NFQUEUE", "--queue-num", &delay::QUEUE.to_string()])?;
+    Ok(delay)
+}
+
+/// Makes a node listen on its own address, with all nodes as seeds.
+pub(super) fn listen(file: &Path, own: IpAddr, all: &[IpAddr]) -> Result<(), FaultError> {
+    let text = std::fs::read_to_string(file).map_err(ClusterError::file("read", file))?;
+    let mut config: DocumentMut =
+        text.parse().map_err(|error: toml_edit::TomlError| FaultError::file(file)(std::io::Error::other(error)))?;
+    for (section, port) in [("amqp", AMQP), ("http", HTTP), ("peer", PEER), ("membership", MEMBERSHIP)] {
+        config[section]["listen"] = value(SocketAddr::new(own, port).to_string());
+    }
+    let seeds: Array = all.iter().map(|address| SocketAddr::new(*address, MEMBERSHIP).to_string()).collect();
+    config["cluster"]["seeds"] = value(seeds);
+    Ok(std::fs::write(file, config.to_string()).map_err(ClusterError::file("write", file))?)
+}

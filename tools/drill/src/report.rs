@@ -1,0 +1,266 @@
+//! The results of a drill, and which of them are failures.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use warren_http_client::model::{UncleanRow, Watch};
+use warren_load::{Deliveries, PublisherOutcome};
+use warren_replication::plural;
+
+use super::clients::{AFFECTED, Done};
+use super::loss::{Lost, check_loss};
+use super::plan::Roles;
+
+/// Messages confirmed per second, in three phases.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Rates {
+    /// Before the first step.
+    pub before: u64,
+    /// From the last repair until all replicas were in sync.
+    pub catching_up: Option<u64>,
+    /// After the last step.
+    pub after: u64,
+}
+
+/// The findings of one run.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Report {
+    /// The drill's name.
+    pub drill: String,
+    /// Whether there are no failures.
+    pub passed: bool,
+    /// The failures, in sentences.
+    pub failures: Vec<String>,
+    /// The queue's name.
+    pub queue: String,
+    /// The nodes' roles at the beginning.
+    pub roles: Roles,
+    /// Whether there were nodes without faults. Their clients must notice at most a pause.
+    pub steady: bool,
+    /// The queue's leader at the end.
+    pub leader: Option<String>,
+    /// The queue's epoch at the beginning.
+    pub epoch_before: u64,
+    /// The queue's epoch at the end.
+    pub epoch_after: u64,
+    /// Messages sent.
+    pub attempted: u64,
+    /// Messages confirmed.
+    pub confirmed: u64,
+    /// Messages refused by a nack.
+    pub refused: u64,
+    /// Distinct messages delivered.
+    pub delivered: u64,
+    /// Messages confirmed but never delivered, though the policy does not allow it.
+    pub lost: u64,
+    /// Messages confirmed and lost, as the policy allows and `takeovers` report.
+    pub lost_as_told: u64,
+    /// Takeovers that may have lost messages, as reported by the cluster.
+    pub takeovers: Vec<UncleanRow>,
+    /// Duplicate deliveries that neither a lost connection nor a takeover explains.
+    pub duplicated: u64,
+    /// Duplicate deliveries after a client lost its connection: the publisher sent messages again,
+    /// or the consumer's acknowledgements were lost.
+    pub duplicated_by_reconnect: u64,
+    /// Duplicate deliveries after one of `takeovers` lost acknowledgements or confirms.
+    pub duplicated_by_takeover: u64,
+    /// Messages delivered after a later one of the same publisher.
+    pub out_of_order: u64,
+    /// Deliveries marked as redelivered.
+    pub redelivered: u64,
+    /// Connections lost by clients of nodes without faults.
+    pub steady_connections_lost: u64,
+    /// Connections lost by all other clients.
+    pub hurt_connections_lost: u64,
+    /// Longest time without a confirm, in milliseconds, for a client of a node without faults if
+    /// there is one.
+    pub longest_confirm_gap_ms: u64,
+    /// The same for a client of a node with faults.
+    pub longest_confirm_gap_of_hurt_client_ms: u64,
+    /// Longest time without a delivery, in milliseconds.
+    pub longest_delivery_gap_ms: u64,
+    /// Time from the last repair until all replicas were in sync, in milliseconds.
+    pub back_in_sync_ms: Option<u64>,
+    /// Time from the first fault until all replicas were in sync, in milliseconds.
+    pub back_in_sync_since_fault_ms: Option<u64>,
+    /// The most memory that a node has used since its last start, in bytes.
+    pub most_memory: Option<u64>,
+    /// Messages confirmed per second.
+    pub confirmed_per_second: Rates,
+    /// Counters over time, and when each step was taken.
+    #[serde(skip)]
+    pub watch: Watch,
+}
+
+impl Report {
+    /// Counts messages and connections; `size` is the size of a message.
+    pub(super) fn count(&mut self, done: &Done, size: usize) {
+        let deliveries: &Deliveries = &done.consumed.deliveries;
+        let published = &done.published;
+        self.attempted = published.iter().map(|publisher| publisher.attempted).sum();
+        self.confirmed = published.iter().map(|publisher| publisher.confirmed.len()).sum();
+        self.refused = published.iter().map(|publisher| publisher.refused).sum();
+        self.delivered = deliveries.delivered();
+        self.out_of_order = deliveries.out_of_order();
+        self.redelivered = deliveries.redelivered;
+        for publisher in published {
+            let duplicated = deliveries.publisher(publisher.id).map_or(0, |seen| seen.duplicated);
+            if publisher.connections_lost + done.consumed.connections_lost > 0 {
+                self.duplicated_by_reconnect += duplicated;
+            } else if !self.takeovers.is_empty() {
+                self.duplicated_by_takeover += duplicated;
+            } else {
+                self.duplicated += duplicated;
+            }
+            if publisher.id == AFFECTED || !self.steady {
+                self.hurt_connections_lost += publisher.connections_lost;
+            } else {
+                self.steady_connections_lost += publisher.connections_lost;
+            }
+        }
+        if self.steady {
+            self.steady_connections_lost += done.consumed.connections_lost;
+        } else {
+            self.hurt_connections_lost += done.consumed.connections_lost;
+        }
+        let lost = |publisher: &PublisherOutcome| Lost {
+            missing: deliveries.lost(publisher.id, &publisher.confirmed),
+            attempted: publisher.attempted,
+        };
+        let lost: Vec<Lost> = published.iter().map(lost).collect();
+        let count = lost.iter().map(|lost| lost.missing.count).sum();
+        if count > 0 {
+            match check_loss(&lost, &self.takeovers, size, deliveries.duplicated()) {
+                Ok(()) => self.lost_as_told = count,
+                Err(why) => {
+                    self.lost = count;
+                    self.failures.push(why.to_string());
+                }
+            }
+        }
+    }
+
+    pub(super) fn evaluate(&mut self, published: &[PublisherOutcome], timeout: Duration, max_gap: Option<Duration>) {
+        let mut failures = std::mem::take(&mut self.failures);
+        let mut none = |count: u64, noun: &str, what: &str| {
+            if count > 0 {
+                failures.push(format!("{} {what}", plural(count, noun)));
+            }
+        };
+        none(self.duplicated, "message", "duplicated although no client lost its connection");
+        none(self.out_of_order, "message", "delivered out of order");
+        none(self.steady_connections_lost, "connection", "lost on unaffected nodes");
+        let unanswered = |publisher: &PublisherOutcome| {
+            publisher.attempted.saturating_sub(publisher.confirmed.len() + publisher.refused)
+        };
+        none(published.iter().map(unanswered).sum(), "message", "neither confirmed nor rejected");
+        none(self.refused, "message", "rejected");
+        if self.back_in_sync_ms.is_none() {
+            failures.push(format!("not all replicas were in sync after {} s", timeout.as_secs()));
+        }
+        if let Some(most) = max_gap.map(millis).filter(|most| *most < self.longest_confirm_gap_ms) {
+            failures.push(format!(
+                "the longest confirm gap was {} ms; the limit is {most} ms",
+                self.longest_confirm_gap_ms
+            ));
+        }
+        self.passed = failures.is_empty();
+        self.failures = failures;
+    }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    //! What counts as a failure.
+
+    use super::super::clients::STEADY;
+    use super::*;
+    use warren_load::{ConsumerOutcome, Stamp};
+
+    /// Two publishers with three confirmed messages each.
+    fn published() -> Vec<PublisherOutcome> {
+        let publisher = |id| {
+            let mut publisher = PublisherOutcome { id, attempted: 3, ..Default::default() };
+            for sequence in 0..3 {
+                publisher.confirmed.insert(sequence);
+            }
+            publisher
+        };
+        vec![publisher(STEADY), publisher(AFFECTED)]
+    }
+
+    /// A consumer that saw these messages, given as publisher and sequence number.
+    fn consumed(seen: &[(u32, u64)]) -> ConsumerOutcome {
+        let mut consumer = ConsumerOutcome::default();
+        for (publisher, sequence) in seen {
+            let stamp = Stamp { run: 0, publisher: *publisher, sequence: *sequence, intended: 0 };
+            consumer.deliveries.deliver(&stamp, false);
+        }
+        consumer
+    }
+
+    const ALL: [(u32, u64); 6] = [(0, 0), (1, 0), (0, 1), (1, 1), (0, 2), (1, 2)];
+
+    fn evaluated(published: Vec<PublisherOutcome>, seen: &[(u32, u64)], change: impl FnOnce(&mut Report)) -> Report {
+        let mut report = Report { steady: true, back_in_sync_ms: Some(80), ..Report::default() };
+        let done = Done { published, consumed: consumed(seen) };
+        report.count(&done, 100);
+        change(&mut report);
+        report.evaluate(&done.published, Duration::from_secs(9), Some(Duration::from_secs(1)));
+        report
+    }
+
+    #[test]
+    fn complete_ordered_delivery_passes() {
+        let report = evaluated(published(), &ALL, |_| {});
+        assert!(report.passed, "{report:?}");
+        assert_eq!((report.attempted, report.confirmed, report.delivered), (6, 6, 6));
+    }
+
+    #[test]
+    fn a_confirmed_message_that_never_arrives_fails() {
+        let report = evaluated(published(), &ALL[..5], |_| {});
+        assert_eq!(report.failures, ["1 confirmed message not delivered"]);
+    }
+
+    #[test]
+    fn only_a_client_that_lost_its_connection_may_cause_duplicates() {
+        let mut seen = ALL.to_vec();
+        seen.push((1, 2));
+        assert!(!evaluated(published(), &seen, |_| {}).passed);
+        let mut lost = published();
+        lost[AFFECTED as usize].connections_lost = 1;
+        let report = evaluated(lost, &seen, |_| {});
+        assert!(report.passed && report.duplicated_by_reconnect == 1, "{report:?}");
+        let mut lost = published();
+        lost[AFFECTED as usize].connections_lost = 1;
+        seen.push((0, 2));
+        assert!(!evaluated(lost, &seen, |_| {}).passed);
+    }
+
+    #[test]
+    fn disorder_lost_connections_and_missing_answers_fail() {
+        let swapped = [(0, 1), (1, 0), (0, 0), (1, 1), (0, 2), (1, 2)];
+        assert!(!evaluated(published(), &swapped, |_| {}).passed);
+
+        let mut lost = published();
+        lost[STEADY as usize].connections_lost = 1;
+        assert!(!evaluated(lost, &ALL, |_| {}).passed);
+
+        let mut unanswered = published();
+        unanswered[STEADY as usize].attempted = 4;
+        let report = evaluated(unanswered, &ALL, |_| {});
+        assert_eq!(report.failures, ["1 message neither confirmed nor rejected"]);
+    }
+
+    #[test]
+    fn an_unsynchronized_mirror_or_a_long_pause_fails() {
+        let report = evaluated(published(), &ALL, |report| report.back_in_sync_ms = None);
+        assert_eq!(report.failures, ["not all replicas were in sync after 9 s"]);
+        assert!(!evaluated(published(), &ALL, |report| report.longest_confirm_gap_ms = 1001).passed);
+    }
+}

@@ -1,0 +1,325 @@
+//! Runs a drill: starts the load, takes the steps and fills in the report.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Runtime;
+use warren_amqp::Value;
+use warren_amqp::uri::Uri;
+use warren_http_client::model::{QueueRow, UncleanRow};
+use warren_load::{Counts, LoadError, Topology};
+use warren_local_cluster::Interrupts;
+use warren_replication::plural;
+
+use super::clients::{Clients, Endpoints, POLL_INTERVAL};
+use super::cluster::{find_queue, is_in_sync};
+use super::idle::{self, Idle};
+use super::plan::{Plan, Roles, Step, Who};
+use super::recorder::Recorder;
+use super::report::{Rates, Report, millis};
+use super::{Cluster, DrillError, Fault, Journal};
+
+/// How long an unused queue of a drill is kept, in milliseconds: one day. An interrupted drill
+/// leaves its queue behind, and the cluster may outlive the drill.
+const QUEUE_EXPIRY_MS: i32 = 86_400_000;
+
+/// A drill that is ready to run.
+#[derive(Clone, Debug)]
+pub struct Drill {
+    /// Its steps and its load.
+    pub plan: Plan,
+    /// Prefix of the queue's name.
+    pub queue_prefix: String,
+    /// How long to wait for the cluster, such as for mirrors to be in sync.
+    pub timeout: Duration,
+    /// The steady publisher fails the drill if it waits longer than this for a confirm.
+    pub max_gap: Option<Duration>,
+    /// The first interrupt ends the drill.
+    pub interrupts: Interrupts,
+}
+
+/// The state of a running drill.
+struct Execution<'a, C> {
+    drill: &'a Drill,
+    cluster: &'a mut C,
+    load: Clients,
+    recorder: Recorder,
+    runtime: &'a Runtime,
+    roles: Roles,
+    queue: String,
+    idle: Idle,
+    log: &'a dyn Fn(&str),
+    first_fault: Option<Instant>,
+    /// When the last fault or repair was done, and the counters at that time.
+    last_change: (Instant, Counts),
+    in_sync: Option<(Duration, Duration)>,
+    /// Messages confirmed per second.
+    rates: Rates,
+    /// Takeovers that may have lost messages, as reported by the cluster, by epoch.
+    takeovers: BTreeMap<u64, UncleanRow>,
+}
+
+impl Drill {
+    /// Runs the drill, and passes a description of each step to `log`. The journal gets the counters.
+    ///
+    /// # Errors
+    /// The drill could not be carried out. What it found wrong is in the report instead.
+    pub fn run(
+        &self,
+        cluster: &mut impl Cluster,
+        runtime: &Runtime,
+        log: &dyn Fn(&str),
+        journal: Option<Arc<Journal>>,
+    ) -> Result<Report, DrillError> {
+        let run: u32 = rand::random();
+        let topology = Topology {
+            prefix: format!("{}-{run:08x}", self.queue_prefix),
+            queues: 1,
+            durable: true,
+            arguments: vec![("x-expires".to_owned(), Value::I32(QUEUE_EXPIRY_MS))],
+        };
+        let queue = topology.queue_of(0).to_string();
+        let uri = self.until("a node that accepts clients", || serving_node(cluster))?;
+        self.request(runtime, "the queue to be declared", topology.declare(&uri))?;
+        if self.plan.queues > 0 {
+            log(&format!("declaring {}", plural(self.plan.queues, "idle queue")));
+        }
+        let nodes: Vec<_> = cluster.nodes().into_iter().filter(|(name, _)| !cluster.is_witness(name)).collect();
+        let uris: Vec<Uri> = nodes.iter().map(|(_, uri)| uri.clone()).collect();
+        let idle = Idle::declare(&topology, self.plan.queues, &uris, runtime)?;
+        let (begun, roles) = self.until("a leader with in-sync mirrors", || roles(cluster, &queue))?;
+        if let Some(step) = roles.inapplicable(&self.plan.step) {
+            self.request(runtime, "the queue to be deleted", topology.delete(&uri))?;
+            return Err(DrillError::NoMatchingNode(step.describe(&Roles::unknown())));
+        }
+        let only_leader = self.until("every node to report whether it accepts clients", || {
+            let takes = nodes.iter().map(|(name, _)| cluster.accepts_clients(name));
+            takes.collect::<Result<Vec<_>, _>>().ok().map(|takes| takes.contains(&false))
+        })?;
+        let endpoints = Endpoints::new(&self.plan, &roles, nodes, only_leader);
+        let mut report = Report {
+            drill: self.plan.name.clone(),
+            queue: queue.clone(),
+            roles: roles.clone(),
+            steady: !endpoints.steady.is_empty(),
+            epoch_before: begun.epoch,
+            ..Report::default()
+        };
+        log(&format!("{queue} is led by {} and mirrored on {}", roles.leader, roles.mirrors.join(" and ")));
+
+        let load = Clients::start(&self.plan.load, self.timeout, runtime, run, &topology, &endpoints, &self.interrupts);
+        let recorder = Recorder::begin(&load.shared, journal);
+        let mut execution = Execution {
+            drill: self,
+            cluster,
+            load,
+            recorder,
+            runtime,
+            roles,
+            queue,
+            idle,
+            log,
+            first_fault: None,
+            last_change: (Instant::now(), Counts::default()),
+            in_sync: None,
+            rates: Rates::default(),
+            takeovers: BTreeMap::new(),
+        };
+        let result = execution.steps();
+        if let Err(DrillError::Interrupted) = result {
+            return Err(DrillError::Interrupted);
+        }
+        execution.poll_queue();
+        let Execution { cluster, load, recorder, in_sync, rates, takeovers, queue, .. } = execution;
+        report.confirmed_per_second = rates;
+        // The load is stopped even if a step failed. That step's error is reported first.
+        let gaps = load.gaps.clone();
+        let now = load.shared.now();
+        report.longest_confirm_gap_ms = millis(gaps.confirms.longest(now));
+        report.longest_confirm_gap_of_hurt_client_ms = millis(gaps.affected_confirms.longest(now));
+        report.longest_delivery_gap_ms = millis(gaps.deliveries.longest(now));
+        let is_left =
+            || find_queue(cluster, &queue).is_none_or(|row| row.state != "running" || row.ready + row.unacked > 0);
+        let done = load.stop(self.timeout, runtime, is_left);
+        report.watch = recorder.end();
+        result?;
+        let done = done?;
+        let ended = find_queue(cluster, &queue);
+        report.leader = ended.as_ref().and_then(|row| row.leader.clone());
+        report.epoch_after = ended.as_ref().map_or(0, |row| row.epoch);
+        report.back_in_sync_ms = in_sync.map(|(since_last_change, _)| millis(since_last_change));
+        report.back_in_sync_since_fault_ms = in_sync.map(|(_, since_fault)| millis(since_fault));
+        report.most_memory = cluster.nodes().iter().filter_map(|(name, _)| cluster.peak_memory(name)).max();
+        report.takeovers = takeovers.into_values().collect();
+        report.count(&done, self.plan.load.size);
+        report.evaluate(&done.published, self.timeout, self.max_gap);
+        let uri = self.until("a node that accepts clients", || serving_node(cluster))?;
+        self.request(runtime, "the queue to be deleted", topology.delete(&uri))?;
+        Ok(report)
+    }
+
+    /// Runs a request that changes the catalog. Without a majority, a node does not reply to it.
+    fn request(
+        &self,
+        runtime: &Runtime,
+        what: &'static str,
+        request: impl Future<Output = Result<(), LoadError>>,
+    ) -> Result<(), DrillError> {
+        let reply = runtime.block_on(async { tokio::time::timeout(self.timeout, request).await });
+        Ok(reply.map_err(|_| DrillError::Timeout { what, seconds: self.timeout.as_secs() })??)
+    }
+
+    fn until<T>(&self, what: &'static str, mut check: impl FnMut() -> Option<T>) -> Result<T, DrillError> {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            match check() {
+                Some(found) => return Ok(found),
+                None if self.interrupts.count() > 0 => return Err(DrillError::Interrupted),
+                None if Instant::now() > deadline => {
+                    return Err(DrillError::Timeout { what, seconds: self.timeout.as_secs() });
+                }
+                None => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+}
+
+/// A node that serves clients, to declare and delete queues.
+fn serving_node(cluster: &impl Cluster) -> Option<Uri> {
+    cluster.nodes().into_iter().find(|(name, _)| cluster.accepts_clients(name).unwrap_or(false)).map(|(_, uri)| uri)
+}
+
+/// The queue and its nodes' roles, once it has a leader and all its mirrors are in sync.
+fn roles(cluster: &impl Cluster, queue: &str) -> Option<(QueueRow, Roles)> {
+    let row = find_queue(cluster, queue)?;
+    let leader = row.leader.clone().filter(|_| !row.mirrors.is_empty() && is_in_sync(&row))?;
+    let nodes = cluster.nodes();
+    let raft_leader = nodes.iter().find_map(|(name, _)| cluster.raft_leader(name).ok().flatten())?;
+    let holds = |name: &String| *name == leader || row.mirrors.contains(name);
+    let others = nodes.into_iter().map(|(name, _)| name).filter(|name| !holds(name)).collect();
+    Some((row.clone(), Roles { leader, mirrors: row.mirrors, others, raft_leader }))
+}
+
+impl<C: Cluster> Execution<'_, C> {
+    fn steps(&mut self) -> Result<(), DrillError> {
+        let load = &self.load;
+        self.drill.until("the first delivery", || load.flows().then_some(()))?;
+        let begun = load.shared.counts();
+        self.load.wait(self.drill.plan.load.before.get())?;
+        self.rates.before = self.load.shared.counts().confirmed_per_second(&begun);
+        self.load.restart_gaps();
+        for step in &self.drill.plan.step {
+            self.step(step)?;
+        }
+        let done = self.load.shared.counts();
+        self.load.wait(self.drill.plan.load.after.get())?;
+        self.rates.after = self.load.shared.counts().confirmed_per_second(&done);
+        Ok(())
+    }
+
+    fn step(&mut self, step: &Step) -> Result<(), DrillError> {
+        let what = step.describe(&self.roles);
+        (self.log)(&what);
+        if !matches!(step, Step::Wait { .. } | Step::InSync {}) {
+            self.recorder.mark(&what);
+        }
+        match step {
+            Step::Kill { nodes } => self.each(*nodes, Fault::Kill),
+            Step::Stop { nodes } => self.each(*nodes, Fault::Stop),
+            Step::Start { nodes } => self.each(*nodes, Fault::Start),
+            Step::Freeze { nodes } => self.each(*nodes, Fault::Freeze),
+            Step::Thaw { nodes } => self.each(*nodes, Fault::Thaw),
+            Step::Wipe { nodes } => self.each(*nodes, Fault::Wipe),
+            Step::Tear { nodes } => self.each(*nodes, Fault::Tear),
+            Step::Fill { nodes } => self.each(*nodes, Fault::Fill),
+            Step::Free { nodes } => self.each(*nodes, Fault::Free),
+            Step::Drain { nodes } => self.each(*nodes, Fault::Drain),
+            Step::Undrain { nodes } => self.each(*nodes, Fault::Undrain),
+            Step::Rebalance {} => self.fault(&Fault::Rebalance),
+            Step::Jump { nodes, seconds } => self.each(*nodes, |node| Fault::Jump(node, *seconds)),
+            Step::Slow { nodes, delay, loss_percent } => {
+                self.each(*nodes, |node| Fault::Slow(node, delay.get(), *loss_percent))
+            }
+            Step::Lose { nodes, percent } => self.each(*nodes, |node| Fault::Lose(node, *percent)),
+            Step::Cut { from, to, one_way } => self.cut(*from, *to, *one_way),
+            Step::Heal {} => self.fault(&Fault::Heal),
+            Step::Flap { from, to, times, every } => {
+                for _ in 0..*times {
+                    self.cut(*from, *to, false)?;
+                    self.load.wait(every.get())?;
+                    self.fault(&Fault::Heal)?;
+                    self.load.wait(every.get())?;
+                }
+                Ok(())
+            }
+            Step::Roll {} => {
+                for node in self.roles.of(Who::All) {
+                    self.recorder.mark(&format!("restart {node}"));
+                    self.fault(&Fault::Stop(node.clone()))?;
+                    self.fault(&Fault::Start(node))?;
+                    self.in_sync()?;
+                }
+                Ok(())
+            }
+            Step::Publish { messages } => self.load.publish(*messages, self.runtime),
+            Step::Wait { time } => self.load.wait(time.get()),
+            Step::InSync {} => self.in_sync(),
+        }
+    }
+
+    fn each(&mut self, who: Who, fault: impl Fn(String) -> Fault) -> Result<(), DrillError> {
+        self.roles.of(who).into_iter().try_for_each(|node| self.fault(&fault(node)))
+    }
+
+    fn cut(&mut self, from: Who, to: Who, one_way: bool) -> Result<(), DrillError> {
+        let (from, to) = (self.roles.of(from), self.roles.of(to));
+        for (one, other) in from.iter().flat_map(|one| to.iter().map(move |other| (one, other))) {
+            if one == other {
+                continue;
+            }
+            self.fault(&Fault::Cut(one.clone(), other.clone()))?;
+            if !one_way {
+                self.fault(&Fault::Cut(other.clone(), one.clone()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn fault(&mut self, fault: &Fault) -> Result<(), DrillError> {
+        self.first_fault.get_or_insert_with(Instant::now);
+        self.cluster.inject(fault)?;
+        self.last_change = (Instant::now(), self.load.shared.counts());
+        Ok(())
+    }
+
+    /// The queue at the moment. It reports only its last takeover, so each one is recorded here.
+    fn poll_queue(&mut self) -> Option<QueueRow> {
+        let row = find_queue(self.cluster, &self.queue)?;
+        if let Some(takeover) = &row.unclean {
+            self.takeovers.insert(takeover.epoch, takeover.clone());
+        }
+        Some(row)
+    }
+
+    /// Waits until all replicas are in sync. If that takes too long, the report says so.
+    fn in_sync(&mut self) -> Result<(), DrillError> {
+        self.in_sync = None;
+        let begun = Instant::now();
+        let mut others = self.idle.samples();
+        while begun.elapsed() < self.drill.timeout {
+            self.load.wait(POLL_INTERVAL)?;
+            let is_back = self.poll_queue().is_some_and(|row| row.leader.is_some() && is_in_sync(&row));
+            if is_back && idle::are_in_sync(self.cluster, &mut others) {
+                let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
+                let (last_change, counts) = &self.last_change;
+                self.in_sync = Some((last_change.elapsed(), since_fault));
+                self.rates.catching_up = Some(self.load.shared.counts().confirmed_per_second(counts));
+                self.recorder.mark("all in sync");
+                (self.log)("all replicas are in sync");
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+}
