@@ -3,7 +3,6 @@
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-pub mod backup;
 pub mod cli;
 pub mod doctor;
 pub mod migrate;

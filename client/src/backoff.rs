@@ -1,25 +1,30 @@
-//! How long to wait before something is tried again.
+//! Delays between retries.
 
 use std::time::Duration;
 
-use rand::Rng;
+use backon::{BackoffBuilder, ExponentialBuilder};
 
-/// Waits that double with every attempt, each with a random part, so that many who failed at the
-/// same time do not all come back at the same time.
+/// The delay stops growing after this many doublings.
+const MAX_DOUBLINGS: u32 = 20;
+
+/// Exponential backoff with jitter, so that clients that failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// The first wait.
+    /// The first delay.
     pub first: Duration,
-    /// The longest one.
+    /// The maximum delay.
     pub longest: Duration,
 }
 
 impl Backoff {
-    /// The wait after that many failed attempts; between half of the nominal time and all of it.
+    /// The delay after this many failed attempts: between half of the nominal delay and all of it.
     #[must_use]
     pub fn after(&self, failed: u32) -> Duration {
-        let nominal = self.first.saturating_mul(1 << failed.saturating_sub(1).min(20)).min(self.longest);
-        nominal.mul_f64(rand::rng().random_range(0.5..=1.0))
+        // Jitter adds up to 100 %, so the series uses half of the nominal delays.
+        let series = ExponentialBuilder::new().with_min_delay(self.first / 2).with_max_delay(self.longest / 2);
+        let doublings = failed.saturating_sub(1).min(MAX_DOUBLINGS) as usize;
+        let delay = series.with_jitter().without_max_times().build().nth(doublings);
+        delay.map_or(self.longest, |delay| delay.min(self.longest))
     }
 }
 
@@ -30,9 +35,11 @@ mod tests {
     #[test]
     fn waits_double_up_to_the_longest() {
         let backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(1) };
-        for (failed, most) in [(1, 100), (2, 200), (4, 800), (5, 1000), (u32::MAX, 1000)] {
-            let (most, wait) = (Duration::from_millis(most), backoff.after(failed));
-            assert!(wait >= most / 2 && wait <= most, "{failed}: {wait:?}");
+        for (failed, nominal) in [(1, 100), (2, 200), (4, 800), (5, 1000), (u32::MAX, 1000)] {
+            let (nominal, wait) = (Duration::from_millis(nominal), backoff.after(failed));
+            // The series is computed with `f32`.
+            let rounding = Duration::from_micros(1);
+            assert!(wait + rounding >= nominal / 2 && wait <= nominal + rounding, "{failed}: {wait:?}");
         }
     }
 }

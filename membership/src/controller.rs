@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use openraft::ChangeMembers;
 use tokio::time::Instant;
+use warren_catalog::Command;
+use warren_catalog::controller::{View, decide};
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use crate::core::Core;
 use crate::gossip::Gossip;
 use crate::raft_leader::Denied;
-use warren_catalog::Command;
-use warren_catalog::controller::{View, decide};
 
 /// How often the controller looks without being notified. It waits four times as long for a
 /// proposal.

@@ -26,7 +26,7 @@ use warren_store::ClusterId;
 use crate::config::{MembershipConfig, Timing};
 use crate::transport::Sealed;
 use crate::usage::Usage;
-use crate::vouches::{Vouch, Vouches};
+use crate::watermarks::{Watermark, Watermarks};
 
 const RECORD: &str = "node";
 const LOAD: &str = "load";
@@ -128,8 +128,8 @@ impl Gossip {
         config: &MembershipConfig,
         listen: SocketAddr,
         record: Record,
-        remembered: &Vouches,
-    ) -> Result<Self, String> {
+        remembered: &Watermarks,
+    ) -> anyhow::Result<Self> {
         let started = unix_millis();
         let chitchat = ChitchatConfig {
             // Unique to the process, even if the node has a new disk and counts boots from 1 again. Grows
@@ -150,9 +150,7 @@ impl Gossip {
             (LOAD.to_owned(), to_json(&Load::default())),
             (REMEMBERED.to_owned(), to_json(remembered)),
         ];
-        let handle = spawn_chitchat(chitchat, keys, &Sealed(config.trust.clone()))
-            .await
-            .map_err(|error| format!("{error:#}"))?;
+        let handle = spawn_chitchat(chitchat, keys, &Sealed(config.trust.clone())).await?;
         let live = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let own = Seen {
             started,
@@ -234,32 +232,32 @@ impl Gossip {
     }
 
     /// Tells the others up to which sequence number this node's store is on disk (§5.5).
-    pub(crate) async fn set_vouched(&self, sequence: u64) {
+    pub(crate) async fn set_watermark(&self, sequence: u64) {
         self.set(VOUCHED, to_json(&sequence)).await;
     }
 
     /// What the nodes of a cluster have vouched for, as remembered by all of them.
-    pub(crate) async fn vouches(&self, cluster: Option<ClusterId>) -> Vouches {
+    pub(crate) async fn watermarks(&self, cluster: Option<ClusterId>) -> Watermarks {
         let told = |(id, state): (&ChitchatId, &NodeState)| {
             let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
-            let of_others: Vouches = state.get(REMEMBERED).and_then(from_json).unwrap_or_default();
+            let of_others: Watermarks = state.get(REMEMBERED).and_then(from_json).unwrap_or_default();
             let own = state.get(VOUCHED).and_then(from_json).unwrap_or(0);
-            let own = Vouch { process: record.process(), started: id.generation_id, sequence: own };
+            let own = Watermark { process: record.process(), started: id.generation_id, sequence: own };
             Some(((!record.in_doubt).then_some(own), of_others))
         };
         let told: Vec<_> =
             self.handle.with_chitchat(|chitchat| chitchat.node_states().iter().filter_map(told).collect()).await;
-        let mut vouches = Vouches::default();
-        told.iter().flat_map(|(_, of_others)| of_others.iter()).for_each(|vouch| vouches.note(vouch));
+        let mut watermarks = Watermarks::default();
+        told.iter().flat_map(|(_, of_others)| of_others.iter()).for_each(|watermark| watermarks.note(watermark));
         // A node's own word comes last, since it knows its disk best. A node in doubt has not vouched for
         // anything yet.
-        told.iter().filter_map(|(own, _)| *own).for_each(|vouch| vouches.note(vouch));
-        vouches
+        told.iter().filter_map(|(own, _)| *own).for_each(|watermark| watermarks.note(watermark));
+        watermarks
     }
 
     /// Tells the others what the nodes that are gone had vouched for.
-    pub(crate) async fn set_remembered(&self, vouches: &Vouches) {
-        self.set(REMEMBERED, to_json(vouches)).await;
+    pub(crate) async fn set_remembered(&self, watermarks: &Watermarks) {
+        self.set(REMEMBERED, to_json(watermarks)).await;
     }
 
     /// The cluster version that all of these processes can read; 0 if one of them is not heard.
@@ -284,11 +282,11 @@ impl Gossip {
 
     /// The nodes of a cluster whose disks are older than is remembered of them, and whether they are in
     /// doubt about that themselves.
-    pub(crate) fn outdated(&self, cluster: Option<ClusterId>, remembered: &Vouches) -> Vec<(String, bool)> {
+    pub(crate) fn outdated(&self, cluster: Option<ClusterId>, remembered: &Watermarks) -> Vec<(String, bool)> {
         let roster = self.roster.borrow();
         let ours = roster.values().filter(|seen| seen.record.cluster() == cluster);
         let outdated = ours.filter(|seen| {
-            seen.record.found.is_some_and(|found| remembered.outdate(seen.record.process(), seen.started, found))
+            seen.record.found.is_some_and(|found| remembered.is_rollback(seen.record.process(), seen.started, found))
         });
         outdated.map(|seen| (seen.record.name.clone(), seen.record.in_doubt)).collect()
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use warren_catalog::{Addresses, Command, Refusal};
 use warren_peer::catalog::JoinRequest;
 use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::ClusterId;
@@ -22,7 +23,6 @@ use crate::raft_leader::Denied;
 use crate::rollback;
 use crate::service::to_wire;
 use crate::waiting::without_majority;
-use warren_catalog::{Addresses, Command, Refusal};
 
 /// How often a waiting node looks again if nothing notifies it.
 const LOOK: Duration = Duration::from_millis(100);

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use warren_catalog::{Command, Led};
 use warren_replication::types::Process;
 
 use crate::core::Core;
 use crate::lease::keeper;
-use crate::vouches::Vouches;
+use crate::watermarks::Watermarks;
 use crate::{propose, rollback};
-use warren_catalog::{Command, Led};
 
 /// How long a stopping node tries to write to the catalog.
 const WORD: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ pub(crate) async fn farewell(core: &Core) {
     }
     hand_over(core).await;
     if let Some(gossip) = core.gossip() {
-        rollback::remember(core, gossip, &Vouches::default()).await;
+        rollback::remember(core, gossip, &Watermarks::default()).await;
         gossip.amend(|record| record.leaving = true).await;
     }
     if let Some(raft) = core.raft() {

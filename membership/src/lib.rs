@@ -9,7 +9,7 @@
 //!   a node that has not joined yet waits for. `leave.rs`: stopping.
 //! * `raft_leader.rs`: what the Raft leader does for the other nodes; `service.rs` and `peers.rs`
 //!   carry it over the network.
-//! * `greeting.rs`: what a node says to somebody outside the cluster.
+//! * `probe.rs`: queries a node from outside the cluster.
 //! * `recover.rs`: recovery of a cluster that has lost its majority for good.
 //! * `propose.rs`: how commands reach the leader, in batches.
 //!
@@ -25,12 +25,12 @@ mod discovery;
 mod elections;
 mod form;
 mod gossip;
-mod greeting;
 mod join;
 mod lease;
 mod leave;
 mod liveness;
 mod peers;
+mod probe;
 mod propose;
 mod raft;
 mod raft_leader;
@@ -41,8 +41,8 @@ mod start;
 mod transport;
 mod usage;
 mod view;
-mod vouches;
 mod waiting;
+mod watermarks;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -53,6 +53,7 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
+use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 use warren_policy::Policy;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_store::{ClusterId, Database, StoreError};
@@ -61,12 +62,11 @@ use crate::core::Core;
 use crate::propose::Proposal;
 use crate::raft::watched::Watch;
 use crate::start::Prepared;
-use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 
 pub use crate::config::{MembershipConfig, Timing};
 pub use crate::discovery::Discovery;
 pub use crate::gossip::Load;
-pub use crate::greeting::{Greeted, greet};
+pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
 pub use crate::recover::{Recovery, recovery};
 pub use crate::usage::Usage;
@@ -94,8 +94,8 @@ pub enum MembershipError {
         error: std::io::Error,
     },
     /// Gossip did not start.
-    #[error("gossip did not start: {0}")]
-    Gossip(String),
+    #[error("gossip did not start: {0:#}")]
+    Gossip(anyhow::Error),
     /// The data folder belongs to another cluster.
     #[error("this data directory belongs to cluster {own}, the cluster at {at} is {theirs}")]
     OtherCluster {
@@ -235,7 +235,7 @@ impl Membership {
     /// If the catalog refuses the command, or no leader accepts it in time. In the latter case it may still
     /// be applied later.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
-        let command = self.in_words_of_all(command)?;
+        let command = self.for_cluster_version(command)?;
         self.take_to_leader(command).await
     }
 
@@ -244,7 +244,7 @@ impl Membership {
     /// # Errors
     /// As [`Membership::propose`].
     pub async fn propose_and_tell(&self, command: Command) -> Result<(Outcome, Vec<Change>), ProposeError> {
-        let command = self.in_words_of_all(command)?;
+        let command = self.for_cluster_version(command)?;
         let watch = Watch::of(&self.inner.core, &command);
         let outcome = self.take_to_leader(command).await?;
         // This fails only for a command that cannot be encoded, and such a command is refused above.
@@ -260,7 +260,7 @@ impl Membership {
     }
 
     /// The command in a form that all nodes can read, since they may run different versions.
-    fn in_words_of_all(&self, command: Command) -> Result<Command, ProposeError> {
+    fn for_cluster_version(&self, command: Command) -> Result<Command, ProposeError> {
         let version = self.state().version();
         match command {
             Command::DeclareQueue(declare) => Ok(Command::DeclareQueue(declare.with_compatible_locator())),

@@ -229,14 +229,14 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut nodes = core.catalog.nodes();
     let mut leader = None;
     let mut last_links = BTreeMap::new();
-    let mut strangers = BTreeSet::new();
+    let mut foreign = BTreeSet::new();
     let memory = core.config.timing.detector() * 2;
     loop {
         core.liveness.sweep(memory);
         let seen = roster.borrow_and_update().clone();
         nodes.borrow_and_update();
         refresh(&core, &seen, &mut last_links);
-        note_strangers(&core, &seen, &mut strangers);
+        log_foreign_nodes(&core, &seen, &mut foreign);
         let current = raft.borrow_and_update().current_leader.map(NodeId);
         if current != leader {
             leader = current;
@@ -289,7 +289,7 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
 }
 
 /// Logs once for each node of another cluster that it gossips here.
-fn note_strangers(core: &Core, roster: &Roster, known: &mut BTreeSet<Process>) {
+fn log_foreign_nodes(core: &Core, roster: &Roster, known: &mut BTreeSet<Process>) {
     let Some(own) = core.peers.cluster() else { return };
     for seen in roster.values() {
         if let Some(theirs) = seen.record.cluster().filter(|theirs| *theirs != own)

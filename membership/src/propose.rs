@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
+use warren_catalog::{Command, Outcome, Refusal};
 use warren_peer::catalog::{ForgetRequest, Payload};
 use warren_replication::types::NodeId;
 
 use crate::core::Core;
 use crate::raft::{Batch, LogId, Outcomes};
 use crate::raft_leader::{Denied, stopped};
-use warren_catalog::{Command, Outcome, Refusal};
 
 /// The most commands in one batch.
 const BATCH: usize = 512;

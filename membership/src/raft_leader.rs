@@ -6,6 +6,7 @@ use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
+use warren_catalog::Command;
 use warren_replication::types::{NodeId, Process};
 use warren_store::ClusterId;
 
@@ -13,7 +14,6 @@ use crate::clock;
 use crate::core::Core;
 use crate::propose::{Write, Written};
 use crate::raft::Outcomes;
-use warren_catalog::Command;
 
 /// Why a node did not do what it was asked to. Tells the caller what to do next.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use openraft::{BasicNode, EntryPayload, Membership};
+use warren_catalog::recovery::Kept;
+use warren_catalog::{Change, State};
 use warren_replication::types::{Member, QueueId};
 use warren_store::{ClusterId, Database, LogStore};
 
@@ -15,8 +17,6 @@ use crate::join::draw;
 use crate::raft::log::{self, Log};
 use crate::raft::snapshots::{self, Snapshots, pack, unpack};
 use crate::raft::{LogId, SnapshotMeta, StorageError, StoredMembership};
-use warren_catalog::recovery::Kept;
-use warren_catalog::{Change, State};
 
 /// What a stopped node would continue with on its own.
 pub struct Recovery {

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout};
 use crate::MembershipError;
 use crate::core::Core;
 use crate::gossip::Gossip;
-use crate::raft::vouches;
-use crate::vouches::Vouches;
+use crate::raft::watermarks;
+use crate::watermarks::Watermarks;
 
 /// Gossip rounds within which nodes find each other, and learn what is remembered of dead ones.
 const ROUNDS: u32 = 8;
@@ -37,7 +37,7 @@ const TELL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// [`MembershipError::BegunAnew`] if the disk was too old and has become a new one.
-pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Vouches) -> Result<(), MembershipError> {
+pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Watermarks) -> Result<(), MembershipError> {
     if core.peers.cluster().is_none() {
         return Ok(());
     }
@@ -45,10 +45,10 @@ pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Vouches) -> 
     if core.config.seeds.iter().any(|seed| *seed != own) {
         let mut roster = gossip.roster();
         // Any of them may know more than this one. A node that is not there by then is down.
-        let all = core.config.expected_size.max(gossip.vouches(core.peers.cluster()).await.iter().len());
+        let all = core.config.expected_size.max(gossip.watermarks(core.peers.cluster()).await.iter().len());
         let _ = timeout(core.config.timing.gossip * ROUNDS, roster.wait_for(|roster| roster.len() >= all)).await;
     }
-    let (last, told) = gossip.vouches(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
+    let (last, told) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
     match core.database.check_age(told) {
         // The other nodes know no such boot, and no later one.
         Ok(()) if last < core.process.boot => {
@@ -62,7 +62,7 @@ pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Vouches) -> 
 
 /// Returns when no other node runs with a disk that is older than it was. Operators may stop such
 /// nodes, or these notice it themselves.
-async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Vouches) {
+async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Watermarks) {
     // By then, nodes in doubt have learned that their disks are too old. They wait for nodes that are not
     // in doubt, such as this one, so it must not wait for them.
     let heard = Instant::now() + core.config.timing.gossip * ROUNDS;
@@ -107,7 +107,7 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
             )));
         }
         let others = gossip.others_of(core.peers.cluster(), core.node()).len();
-        let all = core.config.expected_size.max(gossip.vouches(core.peers.cluster()).await.iter().len());
+        let all = core.config.expected_size.max(gossip.watermarks(core.peers.cluster()).await.iter().len());
         if !copied && others * 2 > all {
             break;
         }
@@ -134,7 +134,7 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
 /// for as long as membership runs.
 pub(crate) async fn tell(core: Arc<Core>) {
     let mut told = 0;
-    let mut noted = (Instant::now(), Vouches::default());
+    let mut noted = (Instant::now(), Watermarks::default());
     loop {
         if let Some(gossip) = core.gossip() {
             if noted.0.elapsed() >= REMEMBER {
@@ -142,7 +142,7 @@ pub(crate) async fn tell(core: Arc<Core>) {
             }
             let vouched = core.database.vouched();
             if vouched > told {
-                gossip.set_vouched(vouched).await;
+                gossip.set_watermark(vouched).await;
                 told = vouched;
             }
         }
@@ -151,28 +151,28 @@ pub(crate) async fn tell(core: Arc<Core>) {
 }
 
 /// Stores what all nodes have vouched for, and gossips it for those that are gone.
-pub(crate) async fn remember(core: &Core, gossip: &Gossip, before: &Vouches) -> Vouches {
-    let mut vouches = before.clone();
-    gossip.vouches(core.peers.cluster()).await.iter().for_each(|vouch| vouches.note(vouch));
+pub(crate) async fn remember(core: &Core, gossip: &Gossip, before: &Watermarks) -> Watermarks {
+    let mut watermarks = before.clone();
+    gossip.watermarks(core.peers.cluster()).await.iter().for_each(|watermark| watermarks.note(watermark));
     {
         let catalog = core.catalog.state();
-        vouches.retain(|node| catalog.node(node).is_some());
-        catalog.nodes().for_each(|node| vouches.registered(node.process));
+        watermarks.retain(|node| catalog.node(node).is_some());
+        catalog.nodes().for_each(|node| watermarks.registered(node.process));
     }
     let present = gossip.others_of(core.peers.cluster(), core.node());
-    let mut of_others = vouches.clone();
+    let mut of_others = watermarks.clone();
     of_others.retain(|node| node != core.node() && !present.contains(&node));
     // Needed even if nothing is new: one of the nodes may have gone.
     gossip.set_remembered(&of_others).await;
-    if vouches == *before {
-        return vouches;
+    if watermarks == *before {
+        return watermarks;
     }
-    let (database, written) = (core.database.clone(), vouches.clone());
+    let (database, written) = (core.database.clone(), watermarks.clone());
     // Not awaited, since the disk may stall. The next write contains all of this.
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = vouches::remember(&database, &written) {
+        if let Err(error) = watermarks::remember(&database, &written) {
             tracing::warn!(%error, "cannot record the durable positions of the other nodes");
         }
     });
-    vouches
+    watermarks
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+use warren_catalog::Command;
 use warren_peer::catalog::catalog_server::{Catalog, CatalogServer};
 use warren_peer::catalog::{
     AppliedReport, ForgetRequest, Greeting, Header, JoinReply, JoinRequest, LeaseReply, LeaseRequest, Nothing, Payload,
@@ -21,7 +22,6 @@ use crate::core::Core;
 use crate::peers::MAX_MESSAGE;
 use crate::raft::network::SnapshotAnswer;
 use crate::raft::{Raft, TypeConfig};
-use warren_catalog::Command;
 
 /// The service of one node.
 pub(crate) struct Service {
@@ -44,7 +44,7 @@ impl Service {
         let header = self.addressed(header)?;
         match self.core.peers.cluster() {
             Some(own) if own.0 == header.cluster => Ok(()),
-            Some(own) => Err(Status::failed_precondition(stranger(ClusterId(header.cluster), own, &self.core))),
+            Some(own) => Err(Status::failed_precondition(wrong_cluster(ClusterId(header.cluster), own, &self.core))),
             None => Err(Status::unavailable(format!("{} belongs to no cluster yet", self.core.config.node_name))),
         }
     }
@@ -69,7 +69,7 @@ impl Service {
 }
 
 /// The message for a caller from another cluster.
-pub(crate) fn stranger(caller: ClusterId, own: ClusterId, core: &Core) -> String {
+pub(crate) fn wrong_cluster(caller: ClusterId, own: ClusterId, core: &Core) -> String {
     format!("this data directory belongs to cluster {caller}, the cluster at {} is {own}", core.address)
 }
 
@@ -170,7 +170,7 @@ impl Catalog for Service {
         let header = self.addressed(request.header)?;
         match self.core.peers.cluster() {
             Some(own) if header.cluster != 0 && header.cluster != own.0 => {
-                return Err(Status::failed_precondition(stranger(ClusterId(header.cluster), own, &self.core)));
+                return Err(Status::failed_precondition(wrong_cluster(ClusterId(header.cluster), own, &self.core)));
             }
             _ => {}
         }

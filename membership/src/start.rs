@@ -90,7 +90,7 @@ pub(crate) async fn run(
         return Err(MembershipError::Stopped);
     }
     let remembered =
-        raft::vouches::remembered(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
+        raft::watermarks::remembered(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let gossip =
         Gossip::start(&core.config, listen, record(&core), &remembered).await.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());

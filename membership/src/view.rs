@@ -1,12 +1,12 @@
 //! The cluster's nodes as an operator sees them.
 
 use serde::Serialize;
+use warren_catalog::Addresses;
 use warren_replication::types::{NodeId, Process};
 
 use crate::core::Core;
 use crate::gossip::{Gossip, Load};
 use crate::usage::Usage;
-use warren_catalog::Addresses;
 
 /// The role of a node in the catalog's Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

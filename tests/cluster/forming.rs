@@ -110,6 +110,23 @@ fn the_sample_configuration_runs_a_node_that_is_a_cluster_of_its_own() {
     served.unwrap();
 }
 
+#[test]
+fn an_invalid_policy_file_creates_no_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let (policy, data) = (directory.path().join("policy.toml"), directory.path().join("cluster"));
+    std::fs::write(&policy, "[[policy]]\nname = \"no-pattern\"\n").unwrap();
+    let (policy_arg, data_arg) = (policy.to_str().unwrap(), data.to_str().unwrap());
+    let ports = ["--amqp-port", "0", "--http-port", "0"];
+    let output =
+        warren(&[&["cluster", "up", "--detach", "--data", data_arg, "--policy", policy_arg][..], &ports].concat());
+    let was_created = data.exists();
+    if was_created {
+        let _ = warren(&["cluster", "down", "--data", data_arg]);
+    }
+    assert_eq!((output.status.code(), was_created), (Some(1), false), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the policy file is not valid"), "{output:?}");
+}
+
 /// Replaces a data folder with a copy of another.
 fn replace(folder: &Path, by: &Path) {
     std::fs::remove_dir_all(folder).unwrap();

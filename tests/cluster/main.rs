@@ -4,16 +4,16 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod access;
-mod alone;
 mod backups;
+mod cluster_secret;
 mod disks;
-mod drilling;
+mod drills;
 mod forming;
 mod guards;
+mod lost_majority;
 mod operating;
 mod policies;
 mod primary_backup;
 mod recovering;
 mod restarting;
 mod shortage;
-mod trusting;

@@ -9,7 +9,7 @@ use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
 use super::error::Origin;
-use super::mend::mended;
+use super::lenient::deserialize_lenient;
 use super::{Config, ConfigError, Problem, SourceFile};
 
 /// Environment variables with this prefix, and `__` between section and option, are settings:
@@ -40,7 +40,7 @@ pub fn load(
     }
     figment = figment.merge(&environment.layer).merge(&command_line);
     let merged = figment.data().ok().and_then(|mut profiles| profiles.remove(&Profile::Default)).unwrap_or_default();
-    let (config, mut problems) = mended::<Config>(Value::from(merged));
+    let (config, mut problems) = deserialize_lenient::<Config>(Value::from(merged));
     let config = config.map(|mut config| {
         if let Some(file) = &file {
             let here = |key: &str| {

@@ -26,11 +26,16 @@ impl Network {
     }
 }
 
-impl FromStr for Network {
-    type Err = String;
+/// The text is neither an IP address nor a network.
+#[derive(Debug, thiserror::Error)]
+#[error("found `{0}`, expected an IP address or a network such as \"10.0.0.0/8\"")]
+pub struct InvalidNetwork(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("found `{text}`, expected an IP address or a network such as \"10.0.0.0/8\"");
+impl FromStr for Network {
+    type Err = InvalidNetwork;
+
+    fn from_str(text: &str) -> Result<Self, InvalidNetwork> {
+        let invalid = || InvalidNetwork(text.to_owned());
         let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
         let address = address.parse::<IpAddr>().map_err(|_| invalid())?.to_canonical();
         let bits = if address.is_ipv4() { 32 } else { 128 };
@@ -40,9 +45,9 @@ impl FromStr for Network {
 }
 
 impl TryFrom<String> for Network {
-    type Error = String;
+    type Error = InvalidNetwork;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidNetwork> {
         text.parse()
     }
 }
@@ -79,7 +84,7 @@ mod tests {
     #[test]
     fn invalid_networks_are_rejected() {
         for text in ["", "proxy.internal", "10.0.0.1:80", "10.0.0.0/", "10.0.0.0/33", "::/129", "10.0.0.0/-1"] {
-            assert!(text.parse::<Network>().unwrap_err().contains("expected an IP address"), "{text}");
+            assert!(text.parse::<Network>().unwrap_err().to_string().contains("expected an IP address"), "{text}");
         }
     }
 }

@@ -9,7 +9,7 @@ use figment::value::{Dict, Value};
 use serde::de::DeserializeOwned;
 use toml_edit::{Document, Key};
 
-use super::mend::mended;
+use super::lenient::deserialize_lenient;
 use super::{Problem, text};
 
 /// A TOML file that was read.
@@ -104,7 +104,7 @@ impl SourceFile {
     /// # Errors
     /// Everything in the file that does not fit, each with its place.
     pub fn extract<T: DeserializeOwned>(&self) -> Result<T, Vec<(Place, Problem)>> {
-        match mended(Value::from(self.values.clone())) {
+        match deserialize_lenient(Value::from(self.values.clone())) {
             (Some(read), problems) if problems.is_empty() => Ok(read),
             (_, problems) => Err(self.placed(problems)),
         }

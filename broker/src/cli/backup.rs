@@ -5,12 +5,11 @@ use std::process::ExitCode;
 
 use chrono::DateTime;
 use indicatif::{ProgressBar, ProgressStyle};
-
+use warren_backup_files::{self as backup, Scope, Summary, Unread};
 use warren_replication::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};
-use crate::backup::{self, Scope, Summary, Unread};
 
 /// Writes messages and definitions to a folder or a file, as they are at one moment,
 /// while the cluster serves. `warren restore` brings them back.

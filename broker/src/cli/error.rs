@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use warren_backup_files::BackupError;
 use warren_config::{ConfigError, SourceError};
 use warren_local_cluster::ClusterError;
 
 use super::client::ClientError;
-use crate::backup::BackupError;
 
 /// Why a command did not do what it was asked.
 #[derive(Debug, thiserror::Error)]

@@ -4,13 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
-
+use warren_backup_files::{QueueOutcome, Restore, Scope, Source};
 use warren_replication::plural;
 
 use super::backup::{bar, moment};
 use super::client::{Client, Target};
 use super::{CliError, output};
-use crate::backup::{Back, Restore, Scope, Source};
 
 /// Brings messages and definitions of a backup back to a new or existing cluster, and
 /// says what is missing. Interrupted, it can be run again: nothing comes back twice.
@@ -45,7 +44,7 @@ pub(super) struct Args {
 struct Told {
     /// What is to be said of definitions.
     definitions: Vec<String>,
-    queues: Vec<Back>,
+    queues: Vec<QueueOutcome>,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
@@ -61,12 +60,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let restore = Restore { source: &source, client: client.as_ref(), number };
     let mut told = Told::default();
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
-        told.definitions = restore.define(client, &scope)?;
+        told.definitions = restore.restore_definitions(client, &scope)?;
     }
     let bar = bar();
     told.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
     bar.finish_and_clear();
-    let is_whole = told.queues.iter().all(|back| back.says().is_none());
+    let is_whole = told.queues.iter().all(|back| back.problem().is_none());
     output::show(&told, |told| {
         told.definitions.iter().try_for_each(|says| output::say(says))?;
         tell(args, &told.queues)
@@ -74,12 +73,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn tell(args: &Args, done: &[Back]) -> Result<(), CliError> {
+fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
     let header = ["vhost", "queue", "in the backup", "restored", "already restored", "backup ends at"];
     // Queues that were never used say nothing.
-    let used = done.iter().filter(|back| back.next > 0 || back.says().is_some());
+    let used = done.iter().filter(|back| back.next > 0 || back.problem().is_some());
     let rows = used.map(|back| {
-        let Back { vhost, name, messages, restored, known, next, time, .. } = back;
+        let QueueOutcome { vhost, name, messages, restored, known, next, time, .. } = back;
         // Numbers count from 0.
         let last = next.checked_sub(1).map_or_else(|| "the beginning".to_owned(), |last| format!("offset {last}"));
         let behind = format!("{last}, {}", moment(*time));
@@ -87,11 +86,11 @@ fn tell(args: &Args, done: &[Back]) -> Result<(), CliError> {
     });
     output::table(header, rows)?;
     for back in done {
-        if let Some(says) = back.says() {
+        if let Some(says) = back.problem() {
             output::say(&format!("queue '{}' in vhost '{}': {says}", back.name, back.vhost))?;
         }
     }
-    let sum = |of: fn(&Back) -> u64| done.iter().map(of).sum::<u64>();
+    let sum = |of: fn(&QueueOutcome) -> u64| done.iter().map(of).sum::<u64>();
     let all = sum(|back| back.messages);
     output::say(&match args.check {
         true => {

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use warren_config::Config;
-use warren_membership::{Greeted, greet};
+use warren_membership::{NodeInfo, probe};
 use warren_trust::Trust;
 
 use super::Finding;
@@ -81,8 +81,8 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     if let Err(error) = TcpStream::connect_timeout(&at, PATIENCE) {
         return vec![unreachable(at, &error, "cluster.seeds")];
     }
-    let Greeted { name, cluster, peer, ahead } = match runtime.block_on(greet(&at.to_string(), trust)) {
-        Ok(Some(greeted)) => greeted,
+    let NodeInfo { name, cluster, peer, ahead } = match runtime.block_on(probe(&at.to_string(), trust)) {
+        Ok(Some(info)) => info,
         Ok(None) => {
             let says = format!("the node at {at} accepts this node; it runs an older version that reports no details");
             return vec![Finding::ok(PEERS, says)];

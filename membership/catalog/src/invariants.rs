@@ -8,25 +8,31 @@ use super::queues::Index;
 use super::topology::{Destination, Vhost};
 use super::{Queue, State};
 
+/// A broken invariant, and the object that breaks it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Violation(String);
+
 impl State {
     /// Checks that the state is consistent. Tests and builds with debug assertions do this after
     /// every command.
     ///
     /// # Errors
     /// The first rule that is broken.
-    pub(crate) fn check_invariants(&self) -> Result<(), String> {
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
         hold(Index::of(&self.queues) == self.index, || "the index has every queue where it belongs".to_owned())?;
         for (name, vhost) in &self.vhosts {
-            self.check_vhost(vhost).map_err(|broken| format!("vhost '{name}': {broken}"))?;
+            self.check_vhost(vhost).map_err(|broken| Violation(format!("vhost '{name}': {broken}")))?;
         }
         for (id, queue) in &self.queues {
-            check_assignment(queue).map_err(|broken| format!("queue {id}: {broken}: {:?}", queue.assignment))?;
-            self.check_place(*id, queue).map_err(|broken| format!("queue {id}: {broken}"))?;
+            check_assignment(queue)
+                .map_err(|broken| Violation(format!("queue {id}: {broken}: {:?}", queue.assignment)))?;
+            self.check_place(*id, queue).map_err(|broken| Violation(format!("queue {id}: {broken}")))?;
         }
         Ok(())
     }
 
-    fn check_vhost(&self, vhost: &Vhost) -> Result<(), String> {
+    fn check_vhost(&self, vhost: &Vhost) -> Result<(), Violation> {
         for (source, exchange) in &vhost.exchanges {
             for binding in &exchange.bindings {
                 let bound_to = match &binding.destination {
@@ -40,8 +46,8 @@ impl State {
         Ok(())
     }
 
-    fn check_place(&self, id: QueueId, queue: &Queue) -> Result<(), String> {
-        let vhost = self.vhosts.get(&queue.vhost).ok_or("its vhost is there")?;
+    fn check_place(&self, id: QueueId, queue: &Queue) -> Result<(), Violation> {
+        let vhost = self.vhosts.get(&queue.vhost).ok_or_else(|| Violation("its vhost does not exist".to_owned()))?;
         let named = match &queue.waiting_room_of {
             Some(exchange) => vhost.exchanges.get(exchange).and_then(|exchange| exchange.waiting_room),
             None => vhost.queues.get(&queue.name).copied(),
@@ -51,19 +57,19 @@ impl State {
             let bindings = vhost.exchanges.get(source).into_iter().flat_map(|exchange| &exchange.bindings);
             bindings.clone().any(|binding| binding.destination == Destination::Queue(id))
         };
-        hold(queue.bound_to.iter().all(leads_here), || "it is bound to where it says".to_owned())
+        hold(queue.bound_to.iter().all(leads_here), || "its sources have bindings to it".to_owned())
     }
 }
 
-fn check_assignment(queue: &Queue) -> Result<(), String> {
+fn check_assignment(queue: &Queue) -> Result<(), Violation> {
     let assignment = &queue.assignment;
     let mut may_lead = assignment.isr.union(&assignment.eligible);
     let distinct: BTreeSet<NodeId> = assignment.replicas.iter().copied().collect();
     let minimum = assignment.min_in_sync as usize;
     let rules = [
-        (!assignment.isr.is_empty(), "somebody is in sync"),
+        (!assignment.isr.is_empty(), "a replica is in sync"),
         (assignment.leader.is_none_or(|leader| assignment.isr.contains(&leader.member())), "its leader is in sync"),
-        (assignment.isr.is_disjoint(&assignment.eligible), "who is in sync needs no other right to lead"),
+        (assignment.isr.is_disjoint(&assignment.eligible), "no replica is both in sync and eligible"),
         (assignment.isr.len() < minimum || assignment.eligible.is_empty(), "others may lead only below the minimum"),
         (may_lead.all(|member| assignment.replicas.contains(&member.node)), "only replicas may lead"),
         (distinct.len() == assignment.replicas.len(), "a node has one replica"),
@@ -73,6 +79,6 @@ fn check_assignment(queue: &Queue) -> Result<(), String> {
     rules.into_iter().try_for_each(|(holds, rule)| hold(holds, || rule.to_owned()))
 }
 
-fn hold(holds: bool, rule: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(format!("broken: {}", rule())) }
+fn hold(holds: bool, rule: impl FnOnce() -> String) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation(format!("broken: {}", rule()))) }
 }

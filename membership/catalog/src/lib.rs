@@ -74,13 +74,13 @@ pub use kinds::{ExchangeKind, HashOn};
 pub use limits::{UserLimits, VhostLimits};
 pub use nodes::{Addresses, Node, VOTES_ONLY};
 pub use parameters::{ParameterKey, Parameters};
-pub use pattern::Pattern;
+pub use pattern::{Pattern, PatternError};
 pub use queues::Queue;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};
 pub use topology::{Binding, Destination, Exchange, Vhost};
 pub use unclean::{Takeover, unclean_elections};
-pub use users::{Permissions, TopicPermissions, User, Verb};
+pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Verb};
 pub use value::{Arguments, Value};
 pub use version::VERSION;
 

@@ -26,6 +26,17 @@ pub struct Pattern {
     compiled: OnceLock<Option<Compiled>>,
 }
 
+/// Why a regular expression does not compile.
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    /// An expression without look-around.
+    #[error(transparent)]
+    Plain(regex::Error),
+    /// An expression with look-around.
+    #[error(transparent)]
+    LookAround(Box<fancy_regex::Error>),
+}
+
 #[derive(Clone, Debug)]
 enum Compiled {
     Begins(Box<str>),
@@ -35,17 +46,17 @@ enum Compiled {
 }
 
 impl Compiled {
-    fn new(source: &str) -> Result<Self, String> {
+    fn new(source: &str) -> Result<Self, PatternError> {
         if looks_around(source) {
             let mut builder = fancy_regex::RegexBuilder::new(source);
             let built = builder.backtrack_limit(STEPS_BACK).delegate_size_limit(COMPILED_BYTES).build();
-            return built.map(Self::LooksAround).map_err(|error| error.to_string());
+            return built.map(Self::LooksAround).map_err(|error| PatternError::LookAround(Box::new(error)));
         }
         if let Some(plain) = Self::plain(source) {
             return Ok(plain);
         }
         let built = RegexBuilder::new(source).size_limit(COMPILED_BYTES).build();
-        built.map(Self::OnePass).map_err(|error| error.to_string())
+        built.map(Self::OnePass).map_err(PatternError::Plain)
     }
 
     /// Recognizes `^text`, `^text.*` and `^text$`. With thousands of policies, compiling an
@@ -101,8 +112,11 @@ impl Pattern {
         if self.source.is_empty() { name.is_empty() } else { self.is_match(name) }
     }
 
-    /// Checks that the pattern compiles, and returns the reason if it does not.
-    pub fn check(source: &str) -> Result<(), String> {
+    /// Checks that the pattern compiles.
+    ///
+    /// # Errors
+    /// Its syntax is invalid, or it is too large.
+    pub fn check(source: &str) -> Result<(), PatternError> {
         Compiled::new(source).map(drop)
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use super::command::{Change, Outcome};
 use super::limits::UserLimits;
-use super::pattern::Pattern;
+use super::pattern::{Pattern, PatternError};
 use super::refusal::Refusal;
 
 /// A user.
@@ -60,16 +60,24 @@ pub struct TopicPermissions {
     patterns: (Pattern, Pattern),
 }
 
+/// A topic permission has an invalid regular expression.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {error}", verb.name())]
+pub struct InvalidTopicPermission {
+    verb: Verb,
+    error: PatternError,
+}
+
 impl TopicPermissions {
     /// Creates the permissions of this user in this vhost.
     ///
     /// # Errors
     /// Names the invalid regular expression, and why it is invalid.
-    pub fn new(user: &str, vhost: &str, write: &str, read: &str) -> Result<Self, String> {
+    pub fn new(user: &str, vhost: &str, write: &str, read: &str) -> Result<Self, InvalidTopicPermission> {
         let expanded = |verb: Verb, source: &str| {
             let source = source.replace("{username}", &regex::escape(user)).replace("{vhost}", &regex::escape(vhost));
-            Pattern::check(&source).map_err(|error| format!("{}: {error}", verb.name()))?;
-            Ok::<_, String>(Pattern::new(source))
+            Pattern::check(&source).map_err(|error| InvalidTopicPermission { verb, error })?;
+            Ok(Pattern::new(source))
         };
         let patterns = (expanded(Verb::Write, write)?, expanded(Verb::Read, read)?);
         Ok(Self { write: write.to_owned(), read: read.to_owned(), patterns })

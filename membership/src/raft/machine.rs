@@ -9,13 +9,13 @@ use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, Snapshot};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
+use warren_catalog::{Change, State};
 
 use super::snapshots::{Snapshots, pack, unpack};
 use super::watched::Watched;
 use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::Observer;
 use crate::core::Core;
-use warren_catalog::{Change, State};
 
 /// How long a reader gives way to a change that waits for earlier readers.
 const GIVE_WAY: Duration = Duration::from_millis(50);

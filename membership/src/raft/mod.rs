@@ -4,7 +4,7 @@
 //! * [`machine`]: the catalog's state, applied in log order;
 //! * [`snapshots`]: the last snapshot of that state on disk;
 //! * [`network`]: Raft's calls to other nodes;
-//! * [`vouches`]: what is known of the other nodes' disks;
+//! * [`watermarks`]: what is known of the other nodes' disks;
 //! * [`watched`]: what single commands have changed;
 //! * [`runtime`]: how long Raft waits for the answers of other nodes.
 //!
@@ -19,8 +19,8 @@ pub(crate) mod runtime;
 pub(crate) mod snapshots;
 #[cfg(test)]
 mod suite;
-pub(crate) mod vouches;
 pub(crate) mod watched;
+pub(crate) mod watermarks;
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use std::time::Duration;
 
 use openraft::{BasicNode, Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
+use warren_catalog::{Command, Outcome, Refusal};
 
 use crate::config::Timing;
-use warren_catalog::{Command, Outcome, Refusal};
 
 /// The outcome of each command of an entry, in order. Empty for Raft's own entries.
 pub(crate) type Outcomes = Vec<Result<Outcome, Refusal>>;

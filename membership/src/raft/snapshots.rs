@@ -10,11 +10,11 @@ use openraft::{AnyError, StorageIOError};
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use tokio::sync::watch;
+use warren_catalog::{State, snapshot};
 use warren_store::Database;
 
 use super::log::{Row, STATE, decode, encode, family, synced};
 use super::{LogId, SnapshotMeta, StorageError};
-use warren_catalog::{State, snapshot};
 
 const META: &[u8] = b"snapshot/meta";
 const DATA: &[u8] = b"snapshot/data";

@@ -10,6 +10,7 @@ use openraft::testing::{StoreBuilder, Suite};
 use openraft::{CommittedLeaderId, RaftSnapshotBuilder};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
+use warren_catalog::State;
 use warren_replication::types::Process;
 use warren_trust::Trust;
 
@@ -20,7 +21,6 @@ use super::{LogId, SnapshotMeta, StorageError, TypeConfig};
 use crate::config::{MembershipConfig, Timing};
 use crate::core::{Core, Parts};
 use crate::peers::Peers;
-use warren_catalog::State;
 
 struct Builder;
 

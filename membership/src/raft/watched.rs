@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use warren_catalog::{Change, Command};
 
 use crate::core::Core;
-use warren_catalog::{Change, Command};
 
 /// A command as encoded in the log.
 type Encoded = Vec<u8>;

@@ -193,7 +193,7 @@ impl Node {
     }
 
     /// Makes a killed node forget what the others have vouched for, as if it had had no time to store it.
-    pub(crate) async fn forget_vouches(&mut self) {
+    pub(crate) async fn forget_watermarks(&mut self) {
         let database = self.database.as_ref().unwrap();
         eventually("the database to be let go", || Arc::strong_count(database) == 1).await;
         let rocksdb = database.rocksdb();

@@ -11,7 +11,7 @@ use openraft::{LogId, Vote};
 use tonic::Code;
 use warren_catalog::Command;
 use warren_membership::{
-    Load, Membership, MembershipConfig, MembershipError, ProposeError, RaftRole, Timing, Usage, clock, greet,
+    Load, Membership, MembershipConfig, MembershipError, ProposeError, RaftRole, Timing, Usage, clock, probe,
 };
 use warren_peer::catalog::catalog_client::CatalogClient;
 use warren_peer::catalog::{Header, Payload};
@@ -52,11 +52,11 @@ async fn three_nodes_form_a_cluster_and_each_may_propose() {
 async fn a_node_says_who_it_is_and_what_time_it_is() {
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].membership();
-    let told = greet(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
+    let told = probe(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
     assert_eq!((told.name, told.cluster), (cluster.nodes[0].name.clone(), config("node-1").cluster_name));
     assert!(told.ahead.abs() < 1_000, "{}", told.ahead);
-    let nobody = greet("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
-    assert!(nobody.contains("refused"), "{nobody}");
+    let nobody = probe("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
+    assert!(nobody.to_string().contains("refused"), "{nobody}");
 }
 
 /// A datagram is limited in size, and a value that does not fit would hold up all later ones.
@@ -337,7 +337,7 @@ async fn a_node_that_hears_of_its_old_disk_from_the_catalog_votes_no_more() {
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
     cluster.nodes[0].put_back(old);
-    cluster.nodes[1].forget_vouches().await;
+    cluster.nodes[1].forget_watermarks().await;
 
     cluster.begin_restart(2).await;
     let old = cluster.nodes[0].membership();

@@ -5,6 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use percent_encoding::{percent_decode_str, percent_encode_byte};
+
 /// Where to connect, and as whom.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
@@ -284,30 +286,31 @@ fn before_fragment(text: &str) -> &str {
     text.split('#').next().unwrap_or_default()
 }
 
-/// Decodes percent-encoding.
-fn decode(text: &str) -> Result<String, UriError> {
-    let mut octets = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(octet) = rest.next() {
-        if octet != b'%' {
-            octets.push(octet);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16)).ok_or(UriError::Form);
-        let value = digit()? * 16 + digit()?;
-        octets.push(u8::try_from(value).map_err(|_| UriError::Form)?);
+/// Decodes percent-encoding. Returns `None` for a malformed escape or invalid UTF-8.
+#[must_use]
+pub fn percent_decode(text: &str) -> Option<String> {
+    // The library would pass a malformed escape through unchanged.
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return None;
     }
-    String::from_utf8(octets).map_err(|_| UriError::Form)
+    percent_decode_str(text).decode_utf8().ok().map(String::from)
 }
 
-/// Writes a text with percent-encoding.
+fn decode(text: &str) -> Result<String, UriError> {
+    percent_decode(text).ok_or(UriError::Form)
+}
+
+/// Percent-encodes the delimiters of a URI. Unlike with `utf8_percent_encode`, non-ASCII characters
+/// stay as they are: formatted URIs are stored, and compared with those of earlier runs.
 struct Encoded<'a>(&'a str);
 
 impl fmt::Display for Encoded<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for character in self.0.chars() {
             match character {
-                '%' | '/' | '?' | '#' | '@' | ':' | ' ' => write!(f, "%{:02X}", u32::from(character))?,
+                '%' | '/' | '?' | '#' | '@' | ':' | ' ' => f.write_str(percent_encode_byte(character as u8))?,
                 _ => write!(f, "{character}")?,
             }
         }

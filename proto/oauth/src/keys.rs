@@ -14,22 +14,39 @@ use warren_tls::Changes;
 
 use crate::{Source, TokenError};
 
-/// How often keys are fetched, so that withdrawn ones do not count for longer.
-const FETCH: Duration = Duration::from_secs(5 * 60);
+/// How often keys are fetched, which bounds how long a withdrawn key is accepted.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// How soon they are fetched again if that failed, or for a token with an unknown key.
-const FETCH_AGAIN: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long fetching may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest key set, in octets.
-const LONGEST: u64 = 1 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of a key set in bytes.
+const MAX_SIZE: u64 = 1 << 20;
 
-/// The keys of those who issue tokens.
+/// Why the keys could not be loaded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum KeysError {
+    #[error("{url}: {reason}")]
+    Request { url: String, reason: String },
+    #[error("{0}")]
+    InvalidDiscovery(String),
+    #[error("the issuer's discovery document has no jwks_uri")]
+    NoJwksUri,
+    #[error("not a JWK set: {0}")]
+    InvalidSet(String),
+    #[error("the JWK set has no signing key")]
+    NoSigningKey,
+    #[error("{0}")]
+    Task(String),
+}
+
+/// The signing keys of token issuers.
 #[derive(Debug)]
 pub(crate) struct Keys {
     source: Origin,
     known: RwLock<Arc<Vec<Key>>>,
     /// The last attempt to fetch them, and why it failed. Only one is made at a time.
-    fetched: Mutex<Option<(Instant, Result<(), String>)>>,
+    fetched: Mutex<Option<(Instant, Result<(), KeysError>)>>,
 }
 
 #[derive(Debug)]
@@ -43,8 +60,8 @@ enum Origin {
 struct Web {
     agent: ureq::Agent,
     address: String,
-    /// The address is that of a description that has the keys' address.
-    is_described: bool,
+    /// The address is that of an OpenID discovery document.
+    is_discovery: bool,
 }
 
 #[derive(Debug)]
@@ -93,20 +110,21 @@ impl Keys {
             return Ok(found);
         }
         // The issuer may have begun to use a new key.
-        let fetched = self.fetch(web, FETCH_AGAIN).await;
+        let fetched = self.fetch(web, RETRY_INTERVAL).await;
         match (fitting(), fetched) {
             (found, _) if !found.is_empty() => Ok(found),
-            (_, Err(reason)) => Err(TokenError::NoKeys(reason)),
+            (_, Err(reason)) => Err(TokenError::NoKeys(reason.to_string())),
             _ => Err(TokenError::UnknownKey),
         }
     }
 
-    /// Keeps the keys as they are where they come from, until the task is dropped.
+    /// Reloads the keys when their source changes, until the task is dropped.
     pub(crate) async fn follow(&self) {
         match &self.source {
             Origin::File(file, changes) => self.follow_file(file, changes).await,
             Origin::Web(web) => loop {
-                let pause = if self.fetch(web, Duration::ZERO).await.is_ok() { FETCH } else { FETCH_AGAIN };
+                let pause =
+                    if self.fetch(web, Duration::ZERO).await.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
                 tokio::time::sleep(pause).await;
             },
         }
@@ -128,29 +146,31 @@ impl Keys {
     }
 
     /// Fetches the keys, unless that was tried less than `pause` ago. Returns how the last attempt
-    /// ended.
-    async fn fetch(&self, web: &Web, pause: Duration) -> Result<(), String> {
+    /// result.
+    async fn fetch(&self, web: &Web, pause: Duration) -> Result<(), KeysError> {
         let mut fetched = self.fetched.lock().await;
-        if let Some((at, ended)) = &*fetched
+        if let Some((at, result)) = &*fetched
             && at.elapsed() < pause
         {
-            return ended.clone();
+            return result.clone();
         }
         let asked = web.clone();
-        let got = tokio::task::spawn_blocking(move || asked.get()).await.unwrap_or_else(|error| Err(error.to_string()));
-        let ended = got.map(|keys| self.set(keys));
-        let before = fetched.as_ref().map(|(_, ended)| ended);
-        match &ended {
+        let got = tokio::task::spawn_blocking(move || asked.get())
+            .await
+            .unwrap_or_else(|error| Err(KeysError::Task(error.to_string())));
+        let result = got.map(|keys| self.set(keys));
+        let before = fetched.as_ref().map(|(_, result)| result);
+        match &result {
             Ok(()) if !matches!(before, Some(Ok(()))) => {
                 tracing::info!(from = web.address, "fetched the token signing keys");
             }
-            Err(reason) if before != Some(&ended) => {
+            Err(reason) if before != Some(&result) => {
                 tracing::warn!(%reason, from = web.address, "cannot fetch the token signing keys");
             }
             _ => {}
         }
-        *fetched = Some((Instant::now(), ended.clone()));
-        ended
+        *fetched = Some((Instant::now(), result.clone()));
+        result
     }
 
     fn set(&self, keys: Vec<Key>) {
@@ -159,42 +179,44 @@ impl Keys {
 }
 
 impl Web {
-    fn new(address: String, is_described: bool, authorities: Option<&Path>) -> io::Result<Self> {
-        let config = ureq::Agent::config_builder().timeout_global(Some(PATIENCE));
-        // Without TLS anybody on the way could give the node other keys. That is for trials on one
-        // machine, and then there are no authorities to read.
+    fn new(address: String, is_discovery: bool, authorities: Option<&Path>) -> io::Result<Self> {
+        let config = ureq::Agent::config_builder().timeout_global(Some(FETCH_TIMEOUT));
+        // Plain HTTP lets anyone on the path replace the keys. It is meant for tests on one machine,
+        // which need no CA certificates.
         let config = match address.starts_with("http://") {
             true => config.max_redirects(0),
             false => config.https_only(true).tls_config(warren_tls::https(authorities)?),
         };
-        Ok(Self { agent: config.build().new_agent(), address, is_described })
+        Ok(Self { agent: config.build().new_agent(), address, is_discovery })
     }
 
-    fn get(&self) -> Result<Vec<Key>, String> {
-        if !self.is_described {
+    fn get(&self) -> Result<Vec<Key>, KeysError> {
+        if !self.is_discovery {
             return parse(&self.text(&self.address)?);
         }
-        let description: Value = serde_json::from_str(&self.text(&self.address)?).map_err(|error| error.to_string())?;
-        let address = description["jwks_uri"].as_str().ok_or("the issuer's discovery document has no jwks_uri")?;
+        let discovery: Value = serde_json::from_str(&self.text(&self.address)?)
+            .map_err(|error| KeysError::InvalidDiscovery(error.to_string()))?;
+        let address = discovery["jwks_uri"].as_str().ok_or(KeysError::NoJwksUri)?;
         parse(&self.text(address)?)
     }
 
-    fn text(&self, address: &str) -> Result<String, String> {
-        let mut answer = self.agent.get(address).call().map_err(|error| format!("{address}: {error}"))?;
-        let body = answer.body_mut().with_config().limit(LONGEST);
-        body.read_to_string().map_err(|error| format!("{address}: {error}"))
+    fn text(&self, address: &str) -> Result<String, KeysError> {
+        let failed = |error: ureq::Error| KeysError::Request { url: address.to_owned(), reason: error.to_string() };
+        let mut response = self.agent.get(address).call().map_err(failed)?;
+        let body = response.body_mut().with_config().limit(MAX_SIZE);
+        body.read_to_string().map_err(failed)
     }
 }
 
 fn read(file: &Path) -> io::Result<Vec<Key>> {
     let named = |kind, reason: String| io::Error::new(kind, format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(error.kind(), error.to_string()))?;
-    parse(&text).map_err(|reason| named(io::ErrorKind::InvalidData, reason))
+    parse(&text).map_err(|reason| named(io::ErrorKind::InvalidData, reason.to_string()))
 }
 
 /// The keys of a set that can check signatures. Others are for other uses.
-fn parse(text: &str) -> Result<Vec<Key>, String> {
-    let set: JwkSet = serde_json::from_str(text).map_err(|error| format!("not a JWK set: {error}"))?;
+fn parse(text: &str) -> Result<Vec<Key>, KeysError> {
+    let set: JwkSet = serde_json::from_str(text).map_err(|error| KeysError::InvalidSet(error.to_string()))?;
     let signing = set
         .keys
         .iter()
@@ -204,5 +226,5 @@ fn parse(text: &str) -> Result<Vec<Key>, String> {
         Some(Key { id: common.key_id.clone(), algorithm: common.key_algorithm, key: DecodingKey::from_jwk(key).ok()? })
     });
     let keys: Vec<Key> = keys.collect();
-    if keys.is_empty() { Err("the JWK set has no signing key".to_owned()) } else { Ok(keys) }
+    if keys.is_empty() { Err(KeysError::NoSigningKey) } else { Ok(keys) }
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use warren_amqp::uri::percent_decode;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -111,7 +113,7 @@ fn parts(text: &str, claims: &Map<String, Value>) -> Option<Vec<Part>> {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('{') {
         let (variable, after) = after.split_once('}')?;
-        parts.push(Part::Text(decoded(before)?));
+        parts.push(Part::Text(percent_decode(before)?));
         parts.push(match variable {
             "vhost" => Part::Vhost,
             // A claim's text stands for itself, whatever characters it has.
@@ -119,24 +121,8 @@ fn parts(text: &str, claims: &Map<String, Value>) -> Option<Vec<Part>> {
         });
         rest = after;
     }
-    parts.push(Part::Text(decoded(rest)?));
+    parts.push(Part::Text(percent_decode(rest)?));
     Some(parts)
-}
-
-/// Decodes `%2F` and the like.
-fn decoded(text: &str) -> Option<String> {
-    let mut octets = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(octet) = rest.next() {
-        octets.push(match octet {
-            b'%' => {
-                let digits = [rest.next()?, rest.next()?];
-                u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?
-            }
-            octet => octet,
-        });
-    }
-    String::from_utf8(octets).ok()
 }
 
 #[cfg(test)]

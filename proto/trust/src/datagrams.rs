@@ -20,7 +20,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::secret::Secret;
-use crate::{Keys, Stranger, Trust};
+use crate::{AuthFailure, Keys, Trust};
 
 /// What every datagram here begins with, and the version of this format. Gossip's own datagrams begin
 /// otherwise.
@@ -184,13 +184,13 @@ impl Datagrams {
         let is_sealed = datagram.starts_with(&MARK);
         let Some(keys) = keys else {
             if is_sealed {
-                self.trust.strangers.tell(from, Stranger::WantsOne);
+                self.trust.failures.log(from, AuthFailure::SecretRequired);
                 return Opened::default();
             }
             return Opened { payload: Some(datagram.to_vec()), ..Opened::default() };
         };
         if datagram == REFUSAL {
-            self.trust.strangers.tell(from, Stranger::RefusesOurs);
+            self.trust.failures.log(from, AuthFailure::SecretRejected);
             return Opened::default();
         }
         if !is_sealed && self.trust.admits_all {
@@ -201,7 +201,9 @@ impl Datagrams {
         match open(&keys, datagram) {
             Some(message) => self.take(&keys, from, message),
             None => {
-                self.trust.strangers.tell(from, if is_sealed { Stranger::HasAnother } else { Stranger::HasNone });
+                self.trust
+                    .failures
+                    .log(from, if is_sealed { AuthFailure::DifferentSecret } else { AuthFailure::NoSecret });
                 Opened { payload: None, answers: vec![(from, REFUSAL.to_vec())] }
             }
         }

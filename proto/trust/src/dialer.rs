@@ -10,7 +10,7 @@ use tonic::codegen::http::Uri;
 use tower::{Service, service_fn};
 
 use crate::stream::buffered;
-use crate::{Stranger, Stream, Trust, authority};
+use crate::{AuthFailure, Stream, Trust, authority};
 
 /// Connects gRPC clients to the nodes in their addresses.
 pub fn dialer(
@@ -36,8 +36,12 @@ pub async fn dial(to: &str, trust: &Trust) -> io::Result<Stream> {
         // It may be a node that has no secret yet.
         Err(_) if trust.admits_all => connect(to).await.map(Stream::Plain),
         Err(error) => {
-            let why = if error.kind() == io::ErrorKind::InvalidData { Stranger::HasAnother } else { Stranger::HasNone };
-            trust.strangers.tell(at, why);
+            let why = if error.kind() == io::ErrorKind::InvalidData {
+                AuthFailure::DifferentSecret
+            } else {
+                AuthFailure::NoSecret
+            };
+            trust.failures.log(at, why);
             Err(io::Error::new(error.kind(), format!("{why}: {error}")))
         }
     }

@@ -4,7 +4,7 @@
 //! - `authority.rs`: the cluster's own certificate authority, whose key is one of them
 //! - `stream.rs`, `listener.rs`, `dialer.rs`: connections between nodes, by mutual TLS
 //! - `datagrams.rs`: sealed datagrams, for gossip
-//! - `strangers.rs`: tells operators who was kept out
+//! - `failures.rs`: logs failed authentications
 //!
 //! There are no certificate files. Every node makes the same authority from the secret, and signs a
 //! certificate for itself when it starts. So whoever knows the secret is a node of the cluster, and
@@ -17,9 +17,9 @@
 mod authority;
 mod datagrams;
 mod dialer;
+mod failures;
 mod listener;
 mod secret;
-mod strangers;
 mod stream;
 
 use std::io;
@@ -32,9 +32,9 @@ use warren_tls::Changes;
 
 pub use datagrams::{Datagrams, Opened};
 pub use dialer::{dial, dialer};
+pub use failures::{AuthFailure, FailureLog};
 pub use listener::connections;
 pub use secret::{draw, write_secret};
-pub use strangers::{Stranger, Strangers};
 pub use stream::{Peer, Stream};
 
 use secret::Secret;
@@ -46,7 +46,7 @@ pub struct Trust {
     /// Whether nodes without the secret are admitted, too.
     admits_all: bool,
     keys: Arc<ArcSwapOption<Keys>>,
-    strangers: Arc<Strangers>,
+    failures: Arc<FailureLog>,
 }
 
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl Trust {
             file: Some(Arc::new(SecretFile { path: file.to_owned(), changes })),
             admits_all,
             keys: Arc::new(ArcSwapOption::from_pointee(keys)),
-            strangers: Arc::default(),
+            failures: Arc::default(),
         })
     }
 

@@ -14,13 +14,13 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::stream::buffered;
-use crate::{Keys, Stranger, Stream, Trust};
+use crate::{AuthFailure, Keys, Stream, Trust};
 
 /// How long to wait when the system has no sockets left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// How long somebody may take to show a certificate.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How many may do so at a time. The slowest makes room for the next, so that strangers who
+/// How many may do so at a time. The slowest makes room for the next, so that unauthenticated peers that
 /// connect and say nothing keep no node out.
 const HANDSHAKES: usize = 256;
 /// The first octet of a TLS connection: a handshake record.
@@ -86,7 +86,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -
             Ok(stream) => return Some(Stream::sealed(TlsStream::Server(stream))),
             Err(error) => {
                 tracing::debug!(%from, %error, "TLS handshake with a peer failed");
-                trust.strangers.tell(from, Stranger::HasAnother);
+                trust.failures.log(from, AuthFailure::DifferentSecret);
                 return None;
             }
         }
@@ -94,7 +94,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -
     if trust.admits_all {
         return Some(Stream::Plain(stream));
     }
-    trust.strangers.tell(from, Stranger::HasNone);
+    trust.failures.log(from, AuthFailure::NoSecret);
     None
 }
 
@@ -162,18 +162,18 @@ mod tests {
         ] {
             assert_eq!(reaches(ours, theirs).await, heard, "{ours:?} and {theirs:?}");
         }
-        assert!(a.strangers.knows([127, 0, 0, 1].into(), Stranger::HasAnother));
-        assert!(a.strangers.knows([127, 0, 0, 1].into(), Stranger::HasNone));
+        assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::DifferentSecret));
+        assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::NoSecret));
     }
 
     #[tokio::test]
-    async fn silent_strangers_keep_no_node_out() {
+    async fn idle_connections_do_not_lock_out_nodes() {
         let (listener, ours) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), trust("a", false));
         let address = listener.local_addr().unwrap().to_string();
         let mut connections = connections(listener, ours.clone());
-        let mut strangers = Vec::new();
+        let mut idle = Vec::new();
         for _ in 0..HANDSHAKES + 10 {
-            strangers.push(TcpStream::connect(&address).await.unwrap());
+            idle.push(TcpStream::connect(&address).await.unwrap());
         }
         let _node = timeout(HANDSHAKE / 2, crate::dial(&address, &ours)).await.unwrap().unwrap();
         assert!(matches!(connections.next().await, Some(Ok(Stream::Sealed(_)))));

@@ -17,10 +17,11 @@ mod link;
 pub mod measure;
 mod prepared;
 mod retry;
-mod shown;
 mod sites;
 mod source;
 mod stored;
+mod to_definition;
+mod validate;
 
 pub use definition::{Definition, Setting, definition_keys, idle};
 pub use limits::{Limits, Overflow};
@@ -28,8 +29,9 @@ pub use link::{Link, RemoteSource};
 pub use prepared::{End, Prepared, PreparedSource};
 pub use retry::{DelayedRetry, RetryType};
 pub use sites::{Credentials, MultiActiveSource, Scope, Site, Sites};
-pub use source::{PolicyError, PolicySource};
+pub use source::PolicySource;
 pub use stored::looks_around;
+pub use validate::PolicyError;
 
 /// A valid `[[policy]]` of the policy file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

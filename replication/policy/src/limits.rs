@@ -105,7 +105,7 @@ pub struct LimitsSource {
     #[serde(default)]
     pub(super) max_length: Option<u64>,
     #[serde(default)]
-    pub(super) max_length_bytes: Option<Octets>,
+    pub(super) max_length_bytes: Option<ByteSize>,
     #[serde(default)]
     pub(super) overflow: Option<Overflow>,
     #[serde(default)]
@@ -186,7 +186,7 @@ pub struct Millis(pub u64);
 
 /// Bytes, or a number with a unit.
 #[derive(Clone, Copy, Debug)]
-pub struct Octets(pub u64);
+pub struct ByteSize(pub u64);
 
 struct Measure {
     read: fn(&str) -> Option<u64>,
@@ -220,7 +220,7 @@ impl<'de> Deserialize<'de> for Millis {
     }
 }
 
-impl<'de> Deserialize<'de> for Octets {
+impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let expected = "bytes, or a size like \"64KiB\" or \"1GB\"";
         deserializer.deserialize_any(Measure { read: octets, expected }).map(Self)

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use anyhow::anyhow;
+
 use crate::part::Part;
 
 /// How many nodes.
@@ -24,9 +26,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The program says why.
-    pub fn start(program: &Path, folder: &Path, policies: &str) -> Result<Self, String> {
+    pub fn start(program: &Path, folder: &Path, policies: &str) -> anyhow::Result<Self> {
         let file = folder.join("policies.toml");
-        fs::write(&file, policies).map_err(|error| format!("{}: {error}", file.display()))?;
+        fs::write(&file, policies).map_err(|error| anyhow!("{}: {error}", file.display()))?;
         let file = file.to_string_lossy();
         // Makes the nodes' configuration. Then they run as our own processes, to be killed by their handles.
         cluster(program, "up", folder, &["--amqp-port", "0", "--http-port", "0", "--policy", &file, "--detach"])?;
@@ -35,7 +37,7 @@ impl Cluster {
         for number in 1..=NODES {
             let node = folder.join(format!("node-{number}"));
             let config = node.join("config.toml");
-            let text = fs::read_to_string(&config).map_err(|error| format!("{}: {error}", config.display()))?;
+            let text = fs::read_to_string(&config).map_err(|error| anyhow!("{}: {error}", config.display()))?;
             this.uris.push(format!("amqp://guest:guest@{}", listen(&text, "[amqp]")));
             this.http.push(format!("http://{}", listen(&text, "[http]")));
             let mut server = Command::new(program);
@@ -49,12 +51,12 @@ impl Cluster {
 }
 
 /// Runs `warren cluster` to its end.
-fn cluster(program: &Path, what: &str, folder: &Path, options: &[&str]) -> Result<(), String> {
+fn cluster(program: &Path, what: &str, folder: &Path, options: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.args(["cluster", what, "--data"]).arg(folder).args(options).stdin(Stdio::null());
-    let output = command.output().map_err(|error| format!("{}: {error}", program.display()))?;
+    let output = command.output().map_err(|error| anyhow!("{}: {error}", program.display()))?;
     let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(format!("warren cluster {what}: {}", said.trim())) }
+    if output.status.success() { Ok(()) } else { Err(anyhow!("warren cluster {what}: {}", said.trim())) }
 }
 
 /// The address in a section of a node's configuration.

@@ -63,9 +63,10 @@ enum Kind {
     Sqlite,
 }
 
-fn time(text: &str) -> Result<Duration, String> {
+fn time(text: &str) -> anyhow::Result<Duration> {
     let (number, seconds) = text.strip_suffix('m').map_or((text.trim_end_matches('s'), 1), |minutes| (minutes, 60));
-    let number: u64 = number.parse().map_err(|_| "a time is a number and s or m, such as 30s".to_owned())?;
+    let number: u64 =
+        number.parse().map_err(|_| anyhow::anyhow!("expected a number followed by s or m, such as 30s"))?;
     Ok(Duration::from_secs(number * seconds))
 }
 

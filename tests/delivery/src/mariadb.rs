@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use anyhow::anyhow;
+
 use crate::part::Part;
 use crate::port;
 
@@ -14,7 +16,7 @@ const SMALL: [&str; 2] = ["--innodb-log-file-size=8M", "--innodb-buffer-pool-siz
 ///
 /// # Errors
 /// MariaDB is not installed, or cannot initialize the directory.
-pub fn start(directory: &Path) -> Result<(Part, String), String> {
+pub fn start(directory: &Path) -> anyhow::Result<(Part, String)> {
     let data = directory.join("mariadb");
     let command = |program: PathBuf| {
         let mut command = Command::new(program);
@@ -26,9 +28,9 @@ pub fn start(directory: &Path) -> Result<(Part, String), String> {
     let mut install = command("mariadb-install-db".into());
     install.args(["--auth-root-authentication-method=normal", "--innodb-flush-method=nosync"]).stdin(Stdio::null());
     let installed =
-        install.output().map_err(|error| format!("mariadb-install-db: {error}: deploy/prerequisites.sh delivery"))?;
+        install.output().map_err(|error| anyhow!("mariadb-install-db: {error}: deploy/prerequisites.sh delivery"))?;
     if !installed.status.success() {
-        return Err(format!("mariadb-install-db: {}", String::from_utf8_lossy(&installed.stderr).trim()));
+        return Err(anyhow!("mariadb-install-db: {}", String::from_utf8_lossy(&installed.stderr).trim()));
     }
     let port = port::free()?;
     // Debian installs the server outside of an ordinary user's PATH.

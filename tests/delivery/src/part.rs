@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
+
 /// How long a process that ended by itself stays down: what it needs may be down, too.
 const REST: Duration = Duration::from_millis(200);
 
@@ -39,15 +41,15 @@ impl Part {
     ///
     /// # Errors
     /// The program or its log.
-    pub fn keep_running(&mut self) -> Result<(), String> {
+    pub fn keep_running(&mut self) -> anyhow::Result<()> {
         if self.is_running() || Instant::now() < self.rests_until {
             return Ok(());
         }
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.and_then(|log| Ok((log.try_clone()?, log)));
-        let (log, errors) = log.map_err(|error| format!("{}: {error}", self.log.display()))?;
+        let (log, errors) = log.map_err(|error| anyhow!("{}: {error}", self.log.display()))?;
         let started = self.program.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
-        self.child = Some(started.map_err(|error| format!("cannot run {:?}: {error}", self.program))?);
+        self.child = Some(started.map_err(|error| anyhow!("cannot run {:?}: {error}", self.program))?);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use anyhow::anyhow;
 use tempfile::TempDir;
 use warren_delivery_drill::part::Part;
 use warren_delivery_drill::port;
@@ -24,13 +25,13 @@ pub(crate) struct Postgres {
 
 impl Postgres {
     /// Makes a database and starts the server. It serves a little later.
-    pub(crate) fn start(log: PathBuf) -> Result<Self, String> {
+    pub(crate) fn start(log: PathBuf) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("warren-postgres-").tempdir();
-        let folder = folder.map_err(|error| format!("cannot make a folder: {error}"))?;
+        let folder = folder.map_err(|error| anyhow!("cannot make a folder: {error}"))?;
         let user = user()?;
         if let Some((user, group)) = user {
             let given = std::os::unix::fs::chown(folder.path(), Some(user), Some(group));
-            given.map_err(|error| format!("cannot give {} away: {error}", folder.path().display()))?;
+            given.map_err(|error| anyhow!("cannot give {} away: {error}", folder.path().display()))?;
         }
         let command = |name: &str| {
             let mut command = Command::new(program(name)?);
@@ -38,14 +39,14 @@ impl Postgres {
             if let Some((user, group)) = user {
                 command.uid(user).gid(group);
             }
-            Ok::<_, String>(command)
+            anyhow::Ok(command)
         };
         // Only a machine that fails would need what is not synchronized here.
         let mut making = command("initdb")?;
         making.args(["-U", "drill", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]).stdin(Stdio::null());
-        let made = making.output().map_err(|error| format!("cannot run initdb: {error}"))?;
+        let made = making.output().map_err(|error| anyhow!("cannot run initdb: {error}"))?;
         if !made.status.success() {
-            return Err(format!("initdb: {}", String::from_utf8_lossy(&made.stderr).trim()));
+            return Err(anyhow!("initdb: {}", String::from_utf8_lossy(&made.stderr).trim()));
         }
         let port = port::free()?;
         let mut serving = command("postgres")?;
@@ -58,26 +59,26 @@ impl Postgres {
 }
 
 /// PostgreSQL does not run as root: then this is the user and group that it gets.
-fn user() -> Result<Option<(u32, u32)>, String> {
+fn user() -> anyhow::Result<Option<(u32, u32)>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
-    let users = fs::read_to_string("/etc/passwd").map_err(|error| format!("/etc/passwd: {error}"))?;
+    let users = fs::read_to_string("/etc/passwd").map_err(|error| anyhow!("/etc/passwd: {error}"))?;
     let find = |name: &str| -> Option<(u32, u32)> {
         let mut fields =
             users.lines().map(|line| line.split(':')).find(|fields| fields.clone().next() == Some(name))?;
         Some((fields.nth(2)?.parse().ok()?, fields.next()?.parse().ok()?))
     };
-    find("postgres").or_else(|| find("nobody")).map(Some).ok_or_else(|| "there is no user for PostgreSQL".to_owned())
+    find("postgres").or_else(|| find("nobody")).map(Some).ok_or_else(|| anyhow!("there is no user for PostgreSQL"))
 }
 
 /// One of PostgreSQL's programs: from PATH, or the newest of Debian's.
-fn program(name: &str) -> Result<PathBuf, String> {
+fn program(name: &str) -> anyhow::Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut debian: Vec<PathBuf> =
         fs::read_dir(VERSIONS).into_iter().flatten().flatten().map(|version| version.path().join("bin")).collect();
     debian.sort();
     let mut all = std::env::split_paths(&path).chain(debian.into_iter().rev()).map(|folder| folder.join(name));
     all.find(|program| program.is_file())
-        .ok_or_else(|| format!("{name} is neither in PATH nor in {VERSIONS}: deploy/prerequisites.sh delivery"))
+        .ok_or_else(|| anyhow!("{name} is neither in PATH nor in {VERSIONS}: deploy/prerequisites.sh delivery"))
 }

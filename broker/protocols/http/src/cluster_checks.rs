@@ -33,7 +33,7 @@ async fn leaderless(
     Path(path): Path<BTreeMap<String, String>>,
 ) -> Result<Response, ApiError> {
     let pattern = path.get("pattern").map_or("", String::as_str);
-    Pattern::check(pattern).map_err(ApiError::bad_request)?;
+    Pattern::check(pattern).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let (pattern, live) = (Pattern::new(pattern), api.cluster.live());
     let catalog = api.cluster.catalog();
     // Without a majority, the catalog still names the failed leader.

@@ -109,7 +109,7 @@ fn a_users_name_in_a_topic_permission_is_no_expression() {
     let permissions = TopicPermissions::new(".*", "/", "^{username}$", "").unwrap();
     assert!(permissions.allow(Verb::Write, ".*") && !permissions.allow(Verb::Write, "anything"));
     assert!(permissions.allow(Verb::Read, "") && !permissions.allow(Verb::Read, "x"));
-    assert!(TopicPermissions::new("bob", "/", "(", "").unwrap_err().starts_with("write: "));
+    assert!(TopicPermissions::new("bob", "/", "(", "").unwrap_err().to_string().starts_with("write: "));
 }
 
 #[test]

@@ -81,18 +81,19 @@ fn what_was_recorded_is_worth_nothing_later() {
 }
 
 #[test]
-fn strangers_are_kept_out_and_told() {
+fn peers_without_the_secret_are_rejected_and_logged() {
     for (ours, theirs, reason) in [
-        (trust(&["a"], false), trust(&["b"], false), Stranger::HasAnother),
-        (trust(&["a"], true), trust(&["b"], false), Stranger::HasAnother),
-        (trust(&["a"], false), Trust::everybody(), Stranger::HasNone),
+        (trust(&["a"], false), trust(&["b"], false), AuthFailure::DifferentSecret),
+        (trust(&["a"], true), trust(&["b"], false), AuthFailure::DifferentSecret),
+        (trust(&["a"], false), Trust::everybody(), AuthFailure::NoSecret),
     ] {
-        let (us, them) = (ours.strangers.clone(), theirs.strangers.clone());
+        let (us, them) = (ours.failures.clone(), theirs.failures.clone());
         let mut net = Net::new(vec![ours, theirs]);
         assert!(net.send(1, 0, b"hello").is_empty());
-        assert!(us.knows(at(1).ip(), reason));
-        let heard = if reason == Stranger::HasNone { Stranger::WantsOne } else { Stranger::RefusesOurs };
-        assert!(them.knows(at(0).ip(), heard), "{reason:?}");
+        assert!(us.contains(at(1).ip(), reason));
+        let heard =
+            if reason == AuthFailure::NoSecret { AuthFailure::SecretRequired } else { AuthFailure::SecretRejected };
+        assert!(them.contains(at(0).ip(), heard), "{reason:?}");
     }
 }
 

@@ -9,7 +9,9 @@
 //! moves. A change costs a pass over the exchange's destinations.
 
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 
+use fnv::FnvHasher;
 use warren_catalog::{Destination, HashOn};
 
 use super::message::Routed;
@@ -100,10 +102,10 @@ fn weight_of(key: &str) -> u64 {
 }
 
 /// FNV-1a with its bits mixed afterwards. It must never change, because nodes of different releases have to agree.
-pub(super) fn hash(octets: &[u8]) -> u64 {
-    let mut hash = octets
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, octet| (hash ^ u64::from(*octet)).wrapping_mul(0x0100_0000_01b3));
+pub(super) fn hash(bytes: &[u8]) -> u64 {
+    let mut fnv = FnvHasher::default();
+    fnv.write(bytes);
+    let mut hash = fnv.finish();
     hash ^= hash >> 33;
     hash = hash.wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash ^= hash >> 33;
@@ -129,6 +131,12 @@ mod tests {
     use warren_replication::types::QueueId;
 
     use super::*;
+
+    #[test]
+    fn the_hash_is_that_of_earlier_releases() {
+        assert_eq!(hash(b""), 0xefd0_1f60_ba99_2926);
+        assert_eq!(hash(b"orders.eu"), 0x96a0_b920_bfad_9a82);
+    }
 
     fn queue(id: u64) -> Destination {
         Destination::Queue(QueueId(id))

@@ -231,7 +231,8 @@ impl Draft {
                 let (vhost, body) = (self.vhost(&row)?, Body::of(row, permissions::PUT_TOPICS)?);
                 let user = body.text_or_empty("user").to_owned();
                 let (write, read) = (body.text_or_empty("write"), body.text_or_empty("read"));
-                let permissions = TopicPermissions::new(&user, &vhost, write, read).map_err(ApiError::bad_request)?;
+                let permissions = TopicPermissions::new(&user, &vhost, write, read)
+                    .map_err(|error| ApiError::bad_request(error.to_string()))?;
                 let exchange = body.text_or_empty("exchange").to_owned();
                 let known = self.trial.user(&user).and_then(|user| user.topics.get(&vhost)?.get(&exchange));
                 if known != Some(&permissions) {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use figment::value::Value;
 use warren_amqp::uri::Uri;
 use warren_catalog::Pattern;
-use warren_config::{Place, Problem, SourceError, SourceFile, list, mended, take};
+use warren_config::{Place, Problem, SourceError, SourceFile, deserialize_lenient, list, remove_value};
 use warren_policy::{Link, Policy, PolicyError, PolicySource, idle};
 
 /// The content of a policy file.
@@ -88,7 +88,7 @@ pub(crate) fn one(source: serde_json::Value) -> Result<Policy, String> {
 fn policy(mut table: Value, notes: &mut Vec<String>, problems: &mut Vec<Problem>) -> Option<Policy> {
     let mut taken: Vec<String> = Vec::new();
     loop {
-        let (source, wrong) = mended::<PolicySource>(table.clone());
+        let (source, wrong) = deserialize_lenient::<PolicySource>(table.clone());
         problems.extend(wrong.iter().cloned());
         let source = source.filter(|_| wrong.is_empty())?;
         let definition = source.definition.clone().unwrap_or_default();
@@ -108,11 +108,11 @@ fn policy(mut table: Value, notes: &mut Vec<String>, problems: &mut Vec<Problem>
                 let PolicyError::Definition { key, .. } = error else { return None };
                 // Reading stops at the first wrong key of a definition. Without this key, the next
                 // mistake shows.
-                if !is_new || !take(&mut table, &mut path) {
+                if !is_new || !remove_value(&mut table, &mut path) {
                     return None;
                 }
                 if key == "ha-mode" {
-                    take(&mut table, &mut vec!["definition".to_owned(), "ha-params".to_owned()]);
+                    remove_value(&mut table, &mut vec!["definition".to_owned(), "ha-params".to_owned()]);
                 }
                 taken.push(key);
                 continue;
@@ -130,7 +130,7 @@ fn unfit(policy: &Policy) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut check = |key: &str, pattern: &str| {
         if let Err(error) = Pattern::check(pattern) {
-            let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
+            let error = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
             problems.push(Problem::new(key, format!("not a regular expression: {error}")));
         }
     };

@@ -11,15 +11,15 @@ impl Policy {
     #[must_use]
     pub fn definition(&self) -> Definition {
         let mut definition = Definition::new();
-        let mut say = |key: &str, value: Setting| drop(definition.insert(key.to_owned(), value));
+        let mut set = |key: &str, value: Setting| drop(definition.insert(key.to_owned(), value));
         let text = |text: &str| Setting::Text(text.to_owned());
         match &self.mode {
             None => {}
             Some(Mode::PrimaryBackup(settings)) => {
-                say("ha-mode", text("nodes"));
-                say("ha-params", Setting::List(settings.nodes.clone()));
+                set("ha-mode", text("nodes"));
+                set("ha-params", Setting::List(settings.nodes.clone()));
             }
-            Some(Mode::Mirror(mirror)) => mirror.say(&mut say),
+            Some(Mode::Mirror(mirror)) => mirror.set(&mut set),
         }
         let limits = &self.limits;
         let numbers = [
@@ -35,7 +35,7 @@ impl Policy {
         ];
         for (key, value) in numbers {
             if let Some(value) = value {
-                say(key, Setting::Number(i64::try_from(value).unwrap_or(i64::MAX)));
+                set(key, Setting::Number(i64::try_from(value).unwrap_or(i64::MAX)));
             }
         }
         let link = match &self.link {
@@ -55,44 +55,44 @@ impl Policy {
         ];
         for (key, value) in texts {
             if let Some(value) = value {
-                say(key, Setting::Text(value));
+                set(key, Setting::Text(value));
             }
         }
         if let Some((key, name)) = link {
-            say(key, text(name));
+            set(key, text(name));
         }
         if self.trace {
-            say("trace", Setting::Flag(true));
+            set("trace", Setting::Flag(true));
         }
         definition
     }
 }
 
 impl Mirror {
-    fn say(&self, say: &mut impl FnMut(&str, Setting)) {
+    fn set(&self, set: &mut impl FnMut(&str, Setting)) {
         let text = |text: &str| Setting::Text(text.to_owned());
         match &self.replicas {
-            Replicas::All => say("ha-mode", text("all")),
+            Replicas::All => set("ha-mode", text("all")),
             Replicas::Count(count) => {
-                say("ha-mode", text("exactly"));
-                say("ha-params", Setting::Number(i64::from(*count)));
+                set("ha-mode", text("exactly"));
+                set("ha-params", Setting::Number(i64::from(*count)));
             }
             Replicas::Nodes(names) => {
-                say("ha-mode", text("nodes"));
-                say("ha-params", Setting::List(names.clone()));
+                set("ha-mode", text("nodes"));
+                set("ha-params", Setting::List(names.clone()));
             }
         }
         if self.leaders == Leaders::ClientLocal {
-            say("queue-leader-locator", text("client-local"));
+            set("queue-leader-locator", text("client-local"));
         }
         if self.synchronization == Synchronization::Manual {
-            say("ha-sync-mode", text("manual"));
+            set("ha-sync-mode", text("manual"));
         }
         if self.unclean_after.is_some() {
-            say("ha-promote-on-failure", text("always"));
+            set("ha-promote-on-failure", text("always"));
         }
         if self.unclean_after_stop == Some(0) {
-            say("ha-promote-on-shutdown", text("always"));
+            set("ha-promote-on-shutdown", text("always"));
         }
     }
 }

@@ -19,7 +19,7 @@ const KEYS: [(&str, &[&str]); 9] = [
     ("queues", &["vhost", "name"]),
 ];
 
-/// The kinds of definitions that can be changed without making them anew, and what one is called.
+/// The kinds of definitions that can be changed in place, each with its noun.
 const CHANGEABLE: [(&str, &str); 3] = [("users", "user"), ("policies", "policy"), ("parameters", "parameter")];
 
 /// The definitions that belong to this scope. Users, and what they may do, belong to the cluster.
@@ -47,7 +47,7 @@ pub(super) fn within(mut all: Value, scope: &Scope) -> Value {
     all
 }
 
-/// The definitions that `there` lacks, and the names of those that are other ones there.
+/// The definitions that `there` lacks, and the names of those that differ there.
 pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
     let (mut lacking, mut differ) = (Map::new(), Vec::new());
     for (kind, keys) in KEYS {

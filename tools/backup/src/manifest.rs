@@ -6,7 +6,7 @@ use warren_replication::ranges::RangeSet;
 /// The version of the files' format. Later versions of Warren read all earlier ones.
 pub(super) const FORMAT: u32 = 1;
 
-/// What a backup has. It is a file of its own, [`super::place::MANIFEST`].
+/// The contents of a backup, stored in [`super::storage::MANIFEST`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The version of the format.
@@ -15,7 +15,7 @@ pub struct Manifest {
     pub cluster: String,
     /// The cluster's number, which no other cluster has.
     pub number: u64,
-    /// What it is a backup of.
+    /// What was backed up.
     #[serde(default)]
     pub scope: Scope,
     /// When it was made, in milliseconds since 1970.
@@ -36,7 +36,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The scope for these options. A queue is one of vhost `/` unless another one is said.
+    /// The scope for these options. A queue is one of vhost `/` unless another one is given.
     #[must_use]
     pub fn new(vhost: Option<&String>, queue: Option<&String>) -> Self {
         let vhost = vhost.cloned().or_else(|| queue.map(|_| "/".to_owned()));
@@ -70,7 +70,7 @@ pub struct SavedQueue {
     pub name: String,
     /// Its id in its cluster.
     pub id: u64,
-    /// The moment of which the messages are. Earlier than the backup's if the queue could not be read then.
+    /// When the queue was read, in milliseconds since 1970. Earlier than the backup's if the queue could not be read then.
     pub time: u64,
     /// The number of the next message after that moment.
     pub next: u64,

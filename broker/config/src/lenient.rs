@@ -1,5 +1,5 @@
-//! Reads values into a type and finds all mistakes at once: a value that does not fit is removed,
-//! and the rest is read again.
+//! Deserializes values and reports all errors in one pass: an invalid value is removed, and the rest
+//! is deserialized again.
 
 use std::collections::BTreeSet;
 
@@ -10,33 +10,33 @@ use serde::de::DeserializeOwned;
 use super::Problem;
 use super::load::reason;
 
-/// Returns what could be read without the values that do not fit, and the problems with those. If
-/// a required value is missing, nothing is returned but the problems.
-pub fn mended<T: DeserializeOwned>(mut values: Value) -> (Option<T>, Vec<Problem>) {
+/// Deserializes the valid values, and returns a problem for each invalid one. Returns `None` if a
+/// required value is missing.
+pub fn deserialize_lenient<T: DeserializeOwned>(mut values: Value) -> (Option<T>, Vec<Problem>) {
     let mut problems = Vec::new();
-    let mut gone: BTreeSet<Vec<String>> = BTreeSet::new();
-    let mut stand_ins: BTreeSet<Vec<String>> = BTreeSet::new();
+    let mut removed: BTreeSet<Vec<String>> = BTreeSet::new();
+    let mut placeholders: BTreeSet<Vec<String>> = BTreeSet::new();
     loop {
         let error = match T::deserialize(&values) {
-            Ok(read) => return (stand_ins.is_empty().then_some(read), problems),
+            Ok(read) => return (placeholders.is_empty().then_some(read), problems),
             Err(errors) => errors.into_iter().next(),
         };
         let Some(error) = error else { return (None, problems) };
         let mut path = error.path.clone();
         let problem = Problem { path: path.clone(), reason: reason(&error.kind) };
-        let goes_on = if let Kind::MissingField(field) = &error.kind {
+        let can_continue = if let Kind::MissingField(field) = &error.kind {
             path.push(field.to_string());
-            if !gone.contains(&path) {
+            if !removed.contains(&path) {
                 problems.push(problem);
             }
-            put(&mut values, &path) && stand_ins.insert(path)
-        } else if stand_ins.contains(&path) {
+            insert_placeholder(&mut values, &path) && placeholders.insert(path)
+        } else if placeholders.contains(&path) {
             false
         } else {
             problems.push(problem);
-            take(&mut values, &mut path) && gone.insert(path)
+            remove_value(&mut values, &mut path) && removed.insert(path)
         };
-        if !goes_on {
+        if !can_continue {
             return (None, problems);
         }
     }
@@ -60,9 +60,9 @@ fn table<'a>(values: &'a mut Value, path: &[String]) -> Option<&'a mut figment::
 
 /// Removes a value. If it is in a list, the whole list is removed, so that the other elements
 /// keep their indices.
-pub fn take(values: &mut Value, path: &mut Vec<String>) -> bool {
-    while let Some((key, around)) = path.split_last() {
-        if let Some(table) = table(values, around) {
+pub fn remove_value(values: &mut Value, path: &mut Vec<String>) -> bool {
+    while let Some((key, parent)) = path.split_last() {
+        if let Some(table) = table(values, parent) {
             return table.remove(key).is_some();
         }
         path.pop();
@@ -70,8 +70,8 @@ pub fn take(values: &mut Value, path: &mut Vec<String>) -> bool {
     false
 }
 
-/// Puts a text in place of a missing value, so that reading can go on.
-fn put(values: &mut Value, path: &[String]) -> bool {
-    let Some((key, around)) = path.split_last() else { return false };
-    table(values, around).is_some_and(|table| table.insert(key.clone(), Value::from("-")).is_none())
+/// Inserts a placeholder for a missing value, so that deserialization can continue.
+fn insert_placeholder(values: &mut Value, path: &[String]) -> bool {
+    let Some((key, parent)) = path.split_last() else { return false };
+    table(values, parent).is_some_and(|table| table.insert(key.clone(), Value::from("-")).is_none())
 }

@@ -1,4 +1,4 @@
-//! Where a backup is: in a folder, or in one file, a tar archive of the same files.
+//! Stores a backup in a directory, or in a tar archive of the same files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -15,57 +15,57 @@ use super::manifest::{FORMAT, Manifest, Scope};
 pub(super) const MANIFEST: &str = "backup.json";
 /// The definitions, for `warren definitions import`, too.
 const DEFINITIONS: &str = "definitions.json";
-/// The folder with the messages.
+/// The directory with the messages.
 pub(super) const QUEUES: &str = "queues";
-/// What is being written.
+/// The extension of a file that is being written.
 const UNFINISHED: &str = "part";
 
-fn wrong(path: &Path, reason: impl std::fmt::Display) -> BackupError {
+fn file_error(path: &Path, reason: impl std::fmt::Display) -> BackupError {
     BackupError::File { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// Whether the path stands for one file.
+/// Whether the path names an archive.
 fn is_archive(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "tar")
 }
 
-/// Where a backup is written to.
+/// The destination of a backup.
 pub struct Target {
     path: PathBuf,
-    /// Set if it is to be one file.
+    /// Set if the destination is an archive.
     archive: Option<tar::Builder<BufWriter<File>>>,
-    /// The backup that is there.
+    /// The previous backup.
     pub(super) before: Option<Manifest>,
-    /// How many files are new, and how many are as before.
+    /// How many files are new, and how many are unchanged.
     pub(super) files: [u64; 2],
 }
 
 impl Target {
-    /// Opens a folder or a new file for a backup. A folder may have an earlier backup of the same.
+    /// Opens a directory or a new file for a backup. A directory may have an earlier backup of the same scope.
     ///
     /// # Errors
-    /// It cannot be written, or has something else.
+    /// It cannot be written, or contains other files.
     pub fn open(path: &Path, scope: &Scope) -> Result<Self, BackupError> {
         let mut target = Self { path: path.to_owned(), archive: None, before: None, files: [0; 2] };
         if is_archive(path) {
-            let file = create(&target.unfinished()).map_err(|error| wrong(path, error))?;
+            let file = create(&target.unfinished()).map_err(|error| file_error(path, error))?;
             target.archive = Some(tar::Builder::new(BufWriter::new(file)));
             return Ok(target);
         }
-        fs::create_dir_all(path.join(QUEUES)).map_err(|error| wrong(path, error))?;
+        fs::create_dir_all(path.join(QUEUES)).map_err(|error| file_error(path, error))?;
         let known = [MANIFEST, DEFINITIONS, QUEUES].map(|name| path.join(name));
-        for entry in fs::read_dir(path).map_err(|error| wrong(path, error))? {
-            let found = entry.map_err(|error| wrong(path, error))?.path();
+        for entry in fs::read_dir(path).map_err(|error| file_error(path, error))? {
+            let found = entry.map_err(|error| file_error(path, error))?.path();
             if !known.contains(&found) && !known.contains(&found.with_extension("")) {
                 let name = found.file_name().unwrap_or_default().display().to_string();
-                return Err(wrong(path, format!("not a backup directory: it contains {name}")));
+                return Err(file_error(path, format!("not a backup directory: it contains {name}")));
             }
         }
         if path.join(MANIFEST).exists() {
             let before = Source::open(path)?.manifest()?;
             if before.scope != *scope {
                 let reason = format!("contains a backup of {}: use another directory for {scope}", before.scope);
-                return Err(wrong(path, reason));
+                return Err(file_error(path, reason));
             }
             target.before = Some(before);
         }
@@ -80,53 +80,53 @@ impl Target {
                     "contains a backup of another cluster, '{}'. Keep it, and use another directory for '{name}'",
                     before.cluster
                 );
-                Err(wrong(&self.path, reason))
+                Err(file_error(&self.path, reason))
             }
             _ => Ok(()),
         }
     }
 
-    /// Where a single file is written until it is whole.
+    /// Where an archive is written until it is complete.
     fn unfinished(&self) -> PathBuf {
         self.path.with_added_extension(UNFINISHED)
     }
 
-    /// Puts a file into the backup. One that is there and has this content is not touched.
-    pub(super) fn put(&mut self, name: &str, octets: &[u8]) -> Result<(), BackupError> {
+    /// Adds a file to the backup. An existing file with the same content is not rewritten.
+    pub(super) fn put(&mut self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let path = self.path.join(name);
         if let Some(archive) = &mut self.archive {
             self.files[0] += 1;
             let mut header = tar::Header::new_gnu();
-            header.set_size(octets.len() as u64);
+            header.set_size(bytes.len() as u64);
             header.set_mode(0o600);
-            return archive.append_data(&mut header, name, octets).map_err(|error| wrong(&self.path, error));
+            return archive.append_data(&mut header, name, bytes).map_err(|error| file_error(&self.path, error));
         }
-        // Read and compared, so that damage on the backup's disk is mended.
-        if fs::read(&path).is_ok_and(|there| there == octets) {
+        // Comparing the content repairs damage on the backup's disk.
+        if fs::read(&path).is_ok_and(|existing| existing == bytes) {
             self.files[1] += 1;
             return Ok(());
         }
         self.files[0] += 1;
         let unfinished = path.with_added_extension(UNFINISHED);
         let written = fs::create_dir_all(path.parent().unwrap_or(&self.path))
-            .and_then(|()| create(&unfinished)?.write_all(octets))
+            .and_then(|()| create(&unfinished)?.write_all(bytes))
             .and_then(|()| fs::rename(&unfinished, &path));
-        written.map_err(|error| wrong(&path, error))
+        written.map_err(|error| file_error(&path, error))
     }
 
-    /// Completes the backup. What the one before had alone is removed then.
+    /// Completes the backup. Files that only the previous backup used are removed.
     pub(super) fn finish(mut self, manifest: &Manifest, definitions: &Value) -> Result<(), BackupError> {
-        let text = |value: serde_json::Result<Vec<u8>>| value.map_err(|error| wrong(&self.path, error));
+        let text = |value: serde_json::Result<Vec<u8>>| value.map_err(|error| file_error(&self.path, error));
         let (definitions, list) =
             (text(serde_json::to_vec_pretty(definitions))?, text(serde_json::to_vec_pretty(manifest))?);
         self.put(DEFINITIONS, &definitions)?;
-        let failed = |error: io::Error| wrong(&self.path, error);
+        let failed = |error: io::Error| file_error(&self.path, error);
         if self.archive.is_none() {
             // Everything that the manifest names has to be on disk before it.
             sync(&self.path).map_err(failed)?;
         }
         self.put(MANIFEST, &list)?;
-        let failed = |error: io::Error| wrong(&self.path, error);
+        let failed = |error: io::Error| file_error(&self.path, error);
         if let Some(archive) = self.archive.take() {
             let file = archive.into_inner().and_then(|file| file.into_inner().map_err(io::IntoInnerError::into_error));
             file.and_then(|file| file.sync_all()).map_err(failed)?;
@@ -141,7 +141,7 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         if self.archive.take().is_some() {
-            // Nothing was finished. If this fails, a file is left that says by its name what it is.
+            // Nothing was finished. If this fails, a `.part` file is left behind.
             let _ = fs::remove_file(self.unfinished());
         }
     }
@@ -153,16 +153,16 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 /// Waits until everything in this file system is on disk. That is quicker than file by file.
-fn sync(folder: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(folder)?)?)
+fn sync(directory: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(directory)?)?)
 }
 
-/// Removes the files that no backup names, and folders without any.
+/// Removes the files that no backup names, and directories without any.
 fn sweep(queues: &Path, named: &BTreeSet<PathBuf>) -> io::Result<()> {
-    for folder in fs::read_dir(queues)? {
-        let folder = folder?.path();
+    for directory in fs::read_dir(queues)? {
+        let directory = directory?.path();
         let mut is_used = false;
-        for file in fs::read_dir(&folder)? {
+        for file in fs::read_dir(&directory)? {
             let file = file?.path();
             if named.contains(&file) {
                 is_used = true;
@@ -171,7 +171,7 @@ fn sweep(queues: &Path, named: &BTreeSet<PathBuf>) -> io::Result<()> {
             }
         }
         if !is_used {
-            fs::remove_dir(folder)?;
+            fs::remove_dir(directory)?;
         }
     }
     Ok(())
@@ -181,21 +181,21 @@ fn sweep(queues: &Path, named: &BTreeSet<PathBuf>) -> io::Result<()> {
 #[derive(Debug)]
 pub struct Source {
     path: PathBuf,
-    /// In one file: where each file is in it, and its length.
+    /// For an archive: the position and length of each file.
     archive: Option<BTreeMap<String, (u64, u64)>>,
 }
 
 impl Source {
-    /// Opens a folder or a file.
+    /// Opens a directory or a file.
     ///
     /// # Errors
     /// There is none, or it cannot be read.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let mut source = Self { path: path.to_owned(), archive: None };
         if !path.is_dir() {
-            let file = File::open(path).map_err(|error| wrong(path, error))?;
+            let file = File::open(path).map_err(|error| file_error(path, error))?;
             let listed = list(file);
-            source.archive = Some(listed.map_err(|error| wrong(path, format!("not a backup: {error}")))?);
+            source.archive = Some(listed.map_err(|error| file_error(path, format!("not a backup: {error}")))?);
         }
         Ok(source)
     }
@@ -205,20 +205,22 @@ impl Source {
         let (start, length) = *archive.get(name).ok_or(ErrorKind::NotFound)?;
         let mut file = File::open(&self.path)?;
         file.seek(SeekFrom::Start(start))?;
-        let mut octets = Vec::new();
-        file.take(length).read_to_end(&mut octets)?;
-        Ok(octets)
+        let mut bytes = Vec::new();
+        file.take(length).read_to_end(&mut bytes)?;
+        Ok(bytes)
     }
 
     fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<T, BackupError> {
-        let octets = self.read(name).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => wrong(&self.path, format!("not a backup, or an incomplete one: {name} is missing")),
-            _ => wrong(&self.path.join(name), error),
+        let bytes = self.read(name).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                file_error(&self.path, format!("not a backup, or an incomplete one: {name} is missing"))
+            }
+            _ => file_error(&self.path.join(name), error),
         })?;
-        serde_json::from_slice(&octets).map_err(|error| wrong(&self.path.join(name), error))
+        serde_json::from_slice(&bytes).map_err(|error| file_error(&self.path.join(name), error))
     }
 
-    /// What the backup has.
+    /// Reads the manifest.
     ///
     /// # Errors
     /// The manifest is missing or damaged, or of a later version.
@@ -226,13 +228,13 @@ impl Source {
         let manifest: Value = self.json(MANIFEST)?;
         match manifest["format"].as_u64() {
             Some(format) if format <= u64::from(FORMAT) => {
-                serde_json::from_value(manifest).map_err(|error| wrong(&self.path.join(MANIFEST), error))
+                serde_json::from_value(manifest).map_err(|error| file_error(&self.path.join(MANIFEST), error))
             }
-            Some(_) => Err(wrong(
+            Some(_) => Err(file_error(
                 &self.path,
                 "this backup was created by a newer version of Warren: restore it with that version",
             )),
-            None => Err(wrong(&self.path.join(MANIFEST), "not a backup manifest")),
+            None => Err(file_error(&self.path.join(MANIFEST), "not a backup manifest")),
         }
     }
 
@@ -290,61 +292,61 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_changes_only_where_the_backup_does() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("backup");
-        let first = write(&place, &["a", "b", "c"]);
-        let changed = |file: &SavedFile| fs::metadata(place.join(&file.name)).unwrap().modified().unwrap();
+    fn only_changed_files_are_rewritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        let first = write(&path, &["a", "b", "c"]);
+        let changed = |file: &SavedFile| fs::metadata(path.join(&file.name)).unwrap().modified().unwrap();
         let before = changed(&first[1]);
         // Of an interrupted run, and of a bad disk.
-        fs::write(place.join("queues/1/left.messages.part"), "x").unwrap();
-        fs::write(place.join(&first[2].name), "?").unwrap();
-        let second = write(&place, &["A", "b", "c"]);
+        fs::write(path.join("queues/1/left.messages.part"), "x").unwrap();
+        fs::write(path.join(&first[2].name), "?").unwrap();
+        let second = write(&path, &["A", "b", "c"]);
         assert_eq!((&second[1..], changed(&second[1])), (&first[1..], before));
-        let mut there: Vec<String> = fs::read_dir(place.join("queues/1"))
+        let mut existing: Vec<String> = fs::read_dir(path.join("queues/1"))
             .unwrap()
             .map(|file| format!("queues/1/{}", file.unwrap().file_name().display()))
             .collect();
-        there.sort();
-        assert_eq!(there, second.iter().map(|file| file.name.clone()).collect::<Vec<_>>());
-        assert_eq!(Source::open(&place).unwrap().read(&second[2].name).unwrap(), b"c");
+        existing.sort();
+        assert_eq!(existing, second.iter().map(|file| file.name.clone()).collect::<Vec<_>>());
+        assert_eq!(Source::open(&path).unwrap().read(&second[2].name).unwrap(), b"c");
     }
 
     #[test]
-    fn one_file_has_the_same() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("all.tar");
-        let files = write(&place, &["a", "b"]);
-        let source = Source::open(&place).unwrap();
+    fn an_archive_has_the_same_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("all.tar");
+        let files = write(&path, &["a", "b"]);
+        let source = Source::open(&path).unwrap();
         assert_eq!(source.read(&files[1].name).unwrap(), b"b");
         assert!(source.definitions().unwrap()["queues"].is_array());
         assert_eq!(source.read("queues/2").unwrap_err().kind(), ErrorKind::NotFound);
         // A backup that is not finished leaves the one before.
-        drop(Target::open(&place, &Scope::default()).unwrap());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
-        assert_eq!(Source::open(&place).unwrap().manifest().unwrap().number, 7);
+        drop(Target::open(&path, &Scope::default()).unwrap());
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+        assert_eq!(Source::open(&path).unwrap().manifest().unwrap().number, 7);
     }
 
     #[test]
-    fn what_is_no_backup_or_another_one_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = |scope: &Scope| Target::open(folder.path(), scope).err().map(|error| error.to_string());
-        fs::write(folder.path().join("thesis.txt"), "").unwrap();
+    fn other_files_and_other_backups_are_not_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = |scope: &Scope| Target::open(directory.path(), scope).err().map(|error| error.to_string());
+        fs::write(directory.path().join("thesis.txt"), "").unwrap();
         assert!(open(&Scope::default()).unwrap().ends_with("not a backup directory: it contains thesis.txt"));
-        fs::remove_file(folder.path().join("thesis.txt")).unwrap();
-        write(folder.path(), &["a"]);
+        fs::remove_file(directory.path().join("thesis.txt")).unwrap();
+        write(directory.path(), &["a"]);
         let scope = Scope { vhost: Some("/".to_owned()), queue: None };
         assert!(
             open(&scope).unwrap().ends_with("contains a backup of everything: use another directory for vhost '/'")
         );
-        let target = Target::open(folder.path(), &Scope::default()).unwrap();
+        let target = Target::open(directory.path(), &Scope::default()).unwrap();
         assert!(target.check_cluster("new", 7).is_ok() && target.check_cluster("new", 8).is_err());
-        let manifest = folder.path().join(MANIFEST);
+        let manifest = directory.path().join(MANIFEST);
         fs::write(&manifest, r#"{"format": 2}"#).unwrap();
         assert!(open(&Scope::default()).unwrap().contains("a newer version of Warren"));
         fs::write(&manifest, "{").unwrap();
         assert!(open(&Scope::default()).unwrap().contains("backup.json: EOF"));
-        let nothing = Source::open(&folder.path().join(QUEUES)).unwrap().manifest().unwrap_err().to_string();
+        let nothing = Source::open(&directory.path().join(QUEUES)).unwrap().manifest().unwrap_err().to_string();
         assert!(nothing.ends_with("backup.json is missing"), "{nothing}");
     }
 }

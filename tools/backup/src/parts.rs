@@ -1,29 +1,29 @@
-//! Which messages of a queue come into one file. Programs like restic store a file again when it changes.
-//! So a file begins where the messages themselves say so, not where the file before it was full: when
-//! messages leave or come, only the files change that these are in.
+//! Splits a queue's messages into files. Programs like restic store a file again when it changes, so
+//! file boundaries depend only on the message at the boundary, not on the size of the previous file.
+//! Consuming or publishing messages then changes only the files that contain them.
 
 use sha2::{Digest, Sha256};
 
 use super::manifest::SavedFile;
 
-/// How many octets a file has on average.
+/// The average size of a file in bytes.
 const AVERAGE: u64 = 8 << 20;
 
 /// A file under construction.
 #[derive(Debug, Default)]
 pub(super) struct Part {
-    pub(super) octets: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     numbers: Vec<(u64, u64)>,
 }
 
 impl Part {
     /// Whether this message belongs into the next file.
-    pub(super) fn ends_before(&self, number: u64, octets: usize) -> bool {
-        !self.numbers.is_empty() && begins(number, octets)
+    pub(super) fn ends_before(&self, number: u64, bytes: usize) -> bool {
+        !self.numbers.is_empty() && begins(number, bytes)
     }
 
-    pub(super) fn add(&mut self, number: u64, octets: &[u8]) {
-        self.octets.extend_from_slice(octets);
+    pub(super) fn add(&mut self, number: u64, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
         match self.numbers.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => self.numbers.push((number, number)),
@@ -33,25 +33,25 @@ impl Part {
     /// The file of this queue; `None` if it has no messages. Its name changes with its content.
     pub(super) fn file(&self, queue: u64) -> Option<SavedFile> {
         let (first, _) = self.numbers.first()?;
-        let sha256 = sha256(&self.octets);
-        let name = format!("{}/{queue}/{first:020}-{}.messages", super::place::QUEUES, &sha256[..16]);
+        let sha256 = sha256(&self.bytes);
+        let name = format!("{}/{queue}/{first:020}-{}.messages", super::storage::QUEUES, &sha256[..16]);
         Some(SavedFile { name, sha256, numbers: self.numbers.clone() })
     }
 }
 
-pub(super) fn sha256(octets: &[u8]) -> String {
-    Sha256::digest(octets).iter().map(|octet| format!("{octet:02x}")).collect()
+pub(super) fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Whether a file begins with this message. This depends on nothing else. Its chance is its share of
 /// [`AVERAGE`], whatever size messages have.
-fn begins(number: u64, octets: usize) -> bool {
+fn begins(number: u64, bytes: usize) -> bool {
     // SplitMix64, which spreads consecutive numbers evenly. Another function would change all files.
     let mut hash = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^= hash >> 31;
-    hash < (u64::MAX / AVERAGE).saturating_mul(octets as u64)
+    hash < (u64::MAX / AVERAGE).saturating_mul(bytes as u64)
 }
 
 #[cfg(test)]
@@ -104,10 +104,7 @@ mod tests {
             let messages: Vec<(u64, usize)> = (0..20_000).map(|number| (number, size)).collect();
             let average = 20_000 * size / files(&messages).len();
             let expected = size.max(AVERAGE as usize);
-            assert!(
-                (expected * 3 / 4..expected * 5 / 4).contains(&average),
-                "{average} octets with messages of {size}"
-            );
+            assert!((expected * 3 / 4..expected * 5 / 4).contains(&average), "{average} bytes with messages of {size}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From files back to a cluster.
+//! Publishes the messages of a backup to a cluster.
 
 use std::io::{self, Read};
 use std::sync::Mutex;
@@ -16,91 +16,90 @@ use super::BackupError;
 use super::definitions::{lacking, within};
 use super::manifest::{SavedFile, SavedQueue, Scope};
 use super::parts::sha256;
-use super::place::Source;
-use super::saving::numbers;
+use super::save::numbers;
+use super::storage::Source;
 
-/// About how many octets one request has.
+/// The approximate size of one request in bytes.
 const REQUEST: usize = 256 << 20;
 
-/// Brings a backup back.
+/// Restores a backup.
 pub struct Restore<'a> {
     /// The backup.
     pub source: &'a Source,
     /// The cluster; without it the files are only checked.
     pub client: Option<&'a Client>,
-    /// The number of the cluster that the messages were saved from. With another number, messages come
-    /// back that had come back before.
+    /// The number of the cluster that the messages were saved from. The cluster skips messages
+    /// that it has already restored under the same number.
     pub number: u64,
 }
 
-/// What came of a queue.
+/// The result of restoring one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Back {
+pub struct QueueOutcome {
     /// Its virtual host.
     pub vhost: String,
     /// Its name.
     pub name: String,
     /// Messages in the backup.
     pub messages: u64,
-    /// Messages that came back.
+    /// Messages restored in this run.
     pub restored: u64,
-    /// Messages that had come back before.
+    /// Messages that an earlier run had restored.
     pub known: u64,
-    /// The number of the first message that is not in the backup because it came later, and the moment
-    /// from which on messages are missing, in milliseconds since 1970.
+    /// The offset of the first message that was published after the backup.
     pub next: u64,
-    /// See `next`.
+    /// When the queue was backed up, in milliseconds since 1970.
     pub time: u64,
     /// First and last numbers of messages that are missing from the backup, or damaged in it.
     pub missing: Vec<(u64, u64)>,
-    /// Why not all others came back.
+    /// Why the restore stopped early.
     pub error: Option<String>,
 }
 
-impl Back {
-    /// What is wrong, in a sentence; `None` if everything in the backup came back.
+impl QueueOutcome {
+    /// Describes missing messages and errors; `None` if the queue was restored completely.
     #[must_use]
-    pub fn says(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let missing = (!self.missing.is_empty()).then(|| format!("{} damaged or missing", numbers(&self.missing)));
-        let says: Vec<String> = missing.into_iter().chain(self.error.clone()).collect();
-        (!says.is_empty()).then(|| says.join("; "))
+        let lines: Vec<String> = missing.into_iter().chain(self.error.clone()).collect();
+        (!lines.is_empty()).then(|| lines.join("; "))
     }
 }
 
 impl Restore<'_> {
-    /// Makes everything that the backup's definitions list for this scope and the cluster lacks. What is
-    /// there stays as it is. Returns what is to be said about it.
+    /// Creates the definitions in this scope that the cluster lacks; existing ones stay unchanged. Returns
+    /// lines that describe the result.
     ///
     /// # Errors
     /// The cluster does not answer, or the definitions cannot be read.
-    pub fn define(&self, client: &Client, scope: &Scope) -> Result<Vec<String>, BackupError> {
-        let there: Value = client.get("/api/definitions", &[])?;
-        let (lacking, differ) = lacking(within(self.source.definitions()?, scope), &there);
-        let told: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
-        let mut says = vec![match told.changes {
+    pub fn restore_definitions(&self, client: &Client, scope: &Scope) -> Result<Vec<String>, BackupError> {
+        let existing: Value = client.get("/api/definitions", &[])?;
+        let (lacking, differ) = lacking(within(self.source.definitions()?, scope), &existing);
+        let result: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
+        let mut lines = vec![match result.changes {
             0 => "all definitions in the backup already exist".to_owned(),
             changes => format!("definitions are restored ({})", plural(changes, "change")),
         }];
         if !differ.is_empty() {
-            says.push(format!("these objects differ from the backup and are left unchanged: {}", differ.join(", ")));
+            lines.push(format!("these objects differ from the backup and are left unchanged: {}", differ.join(", ")));
         }
-        says.extend(told.mistakes.iter().map(|mistake| format!("not created: {}: {}", mistake.path, mistake.says)));
-        Ok(says)
+        lines.extend(result.mistakes.iter().map(|mistake| format!("not created: {}: {}", mistake.path, mistake.says)));
+        Ok(lines)
     }
 
-    /// Brings the messages of these queues back, several queues at a time.
+    /// Restores the messages of these queues, `jobs` queues at a time.
     #[must_use]
-    pub fn run(&self, queues: &[SavedQueue], jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<Back> {
+    pub fn run(&self, queues: &[SavedQueue], jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<QueueOutcome> {
         let (left, done) = (Mutex::new(queues.iter()), Mutex::new(Vec::with_capacity(queues.len())));
-        // A thread that panics leaves the others to go on; the scope passes the panic on.
+        // If a thread panics, the others continue and the scope propagates the panic.
         let next = || left.lock().ok()?.next();
         std::thread::scope(|scope| {
             for _ in 0..jobs.clamp(1, queues.len().max(1)) {
                 scope.spawn(|| {
                     while let Some(queue) = next() {
-                        let back = self.queue(queue, progress);
+                        let outcome = self.queue(queue, progress);
                         if let Ok(mut done) = done.lock() {
-                            done.push(back);
+                            done.push(outcome);
                         }
                     }
                 });
@@ -111,107 +110,114 @@ impl Restore<'_> {
         done
     }
 
-    fn queue(&self, queue: &SavedQueue, progress: &impl Fn(u64)) -> Back {
+    fn queue(&self, queue: &SavedQueue, progress: &impl Fn(u64)) -> QueueOutcome {
         let SavedQueue { vhost, name, next, time, missing, files, .. } = queue;
         let (vhost, name, missing) = (vhost.clone(), name.clone(), missing.clone());
-        let mut back =
-            Back { vhost, name, messages: queue.messages(), next: *next, time: *time, missing, ..Back::default() };
-        let mut octets = Octets {
+        let mut outcome = QueueOutcome {
+            vhost,
+            name,
+            messages: queue.messages(),
+            next: *next,
+            time: *time,
+            missing,
+            ..QueueOutcome::default()
+        };
+        let mut bytes = RequestBody {
             source: self.source,
             files: files.iter(),
-            present: Bytes::new(),
-            passed: 0,
+            current: Bytes::new(),
+            sent: 0,
             missing: RangeSet::new(),
         };
-        while back.error.is_none() && octets.begin() {
+        while outcome.error.is_none() && bytes.begin() {
             match self.client {
-                None => _ = io::copy(&mut octets, &mut io::sink()),
-                Some(client) => match self.send(client, queue, &mut octets) {
+                None => _ = io::copy(&mut bytes, &mut io::sink()),
+                Some(client) => match self.send(client, queue, &mut bytes) {
                     Ok(Restored { restored, known, refused }) => {
-                        back.restored += restored;
-                        back.known += known;
+                        outcome.restored += restored;
+                        outcome.known += known;
                         progress(restored + known);
-                        back.error = refused.map(|number| {
+                        outcome.error = refused.map(|number| {
                             format!("the queue rejected messages from offset {number} on: it is full or not responding")
                         });
                     }
                     Err(ClientError::Refused { status: 404, .. }) => {
-                        back.error = Some("the queue does not exist: restore its definitions too".to_owned());
+                        outcome.error = Some("the queue does not exist: restore its definitions too".to_owned());
                     }
-                    Err(error) => back.error = Some(error.to_string()),
+                    Err(error) => outcome.error = Some(error.to_string()),
                 },
             }
         }
-        back.missing.extend(octets.missing.iter().map(|range| (range.start, range.end - 1)));
-        back.missing.sort_unstable();
-        back
+        outcome.missing.extend(bytes.missing.iter().map(|range| (range.start, range.end - 1)));
+        outcome.missing.sort_unstable();
+        outcome
     }
 
-    fn send(&self, client: &Client, queue: &SavedQueue, octets: &mut Octets<'_>) -> Result<Restored, ClientError> {
+    fn send(&self, client: &Client, queue: &SavedQueue, bytes: &mut RequestBody<'_>) -> Result<Restored, ClientError> {
         let path = format!("/api/queues/{}/{}/restore", encode(&queue.vhost), encode(&queue.name));
         let from = [("cluster", self.number.to_string()), ("queue", queue.id.to_string())];
-        client.post_stream(&path, &from.each_ref().map(|(key, value)| (*key, value.as_str())), octets)
+        client.post_stream(&path, &from.each_ref().map(|(key, value)| (*key, value.as_str())), bytes)
     }
 }
 
-/// The messages of a queue that can be read, as they are sent. It ends after about as many octets as a
-/// request has, at the end of a file.
-struct Octets<'a> {
+/// Reads a queue's intact messages as request bodies. Each body ends at the first file boundary after
+/// [`REQUEST`] bytes.
+struct RequestBody<'a> {
     source: &'a Source,
     files: std::slice::Iter<'a, SavedFile>,
-    present: Bytes,
-    /// Octets in this request.
-    passed: usize,
+    current: Bytes,
+    /// Bytes in this request.
+    sent: usize,
     /// The numbers of messages that could not be read.
     missing: RangeSet,
 }
 
-impl Octets<'_> {
+impl RequestBody<'_> {
     /// Begins another request. False if there are no more messages.
     fn begin(&mut self) -> bool {
-        self.passed = 0;
-        while self.present.is_empty() {
+        self.sent = 0;
+        while self.current.is_empty() {
             let Some(file) = self.files.next() else { return false };
-            self.present = self.load(file);
+            self.current = self.load(file);
         }
         true
     }
 
-    /// The messages of a file. If it is damaged, those that are not.
+    /// The messages of a file. Of a damaged file, only the intact ones.
     fn load(&mut self, file: &SavedFile) -> Bytes {
-        let octets = self.source.read(&file.name).unwrap_or_default();
-        if sha256(&octets) == file.sha256 {
-            return octets.into();
+        let bytes = self.source.read(&file.name).unwrap_or_default();
+        if sha256(&bytes) == file.sha256 {
+            return bytes.into();
         }
-        let (mut buffer, mut sound, mut missing) = (BytesMut::from(&octets[..]), BytesMut::new(), file.set());
+        let (mut buffer, mut intact, mut missing) = (BytesMut::from(&bytes[..]), BytesMut::new(), file.set());
         loop {
             match take(&mut buffer) {
                 Ok(Some(record)) => {
                     if let Ok(Record::Message(saved)) = decode(record.clone())
                         && missing.remove_one(saved.offset.0)
                     {
-                        sound.extend_from_slice(&record);
+                        intact.extend_from_slice(&record);
                     }
                 }
                 Ok(None) => break,
-                // The next one may be whole.
+                // The next one may be intact.
                 Err(_) => {}
             }
         }
         missing.iter().for_each(|range| self.missing.insert(range));
-        sound.freeze()
+        intact.freeze()
     }
 }
 
-impl Read for Octets<'_> {
+impl Read for RequestBody<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.present.is_empty() {
-            let Some(file) = (self.passed < REQUEST).then(|| self.files.next()).flatten() else { return Ok(0) };
-            self.present = self.load(file);
+        while self.current.is_empty() {
+            let Some(file) = (self.sent < REQUEST).then(|| self.files.next()).flatten() else { return Ok(0) };
+            self.current = self.load(file);
         }
-        let length = into.len().min(self.present.len());
-        self.present.copy_to_slice(&mut into[..length]);
-        self.passed += length;
+        let length = into.len().min(self.current.len());
+        self.current.copy_to_slice(&mut into[..length]);
+        self.sent += length;
         Ok(length)
     }
 }
@@ -225,14 +231,14 @@ mod tests {
 
     use super::super::manifest::Scope;
     use super::super::parts::Part;
-    use super::super::place::Target;
+    use super::super::storage::Target;
     use super::*;
 
     /// A damaged file costs the messages that are damaged. A missing one costs its own.
     #[test]
-    fn what_is_damaged_or_missing_is_told_by_number() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut target = Target::open(folder.path(), &Scope::default()).unwrap();
+    fn damaged_and_missing_messages_are_reported_by_offset() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut target = Target::open(directory.path(), &Scope::default()).unwrap();
         let files: Vec<SavedFile> = [10..15, 20..22, 30..31]
             .map(|numbers| {
                 let mut part = Part::default();
@@ -243,7 +249,7 @@ mod tests {
                     part.add(number, &record);
                 }
                 let file = part.file(1).unwrap();
-                target.put(&file.name, &part.octets).unwrap();
+                target.put(&file.name, &part.bytes).unwrap();
                 file
             })
             .into();
@@ -257,18 +263,18 @@ mod tests {
             missing: vec![(35, 36)],
             files,
         };
-        let source = Source::open(folder.path()).unwrap();
+        let source = Source::open(directory.path()).unwrap();
         let restore = Restore { source: &source, client: None, number: 1 };
         let check = || restore.run(std::slice::from_ref(&queue), 3, &|_| {}).remove(0);
         assert_eq!((check().missing, check().messages), (vec![(35, 36)], 8));
-        let damaged = folder.path().join(&queue.files[0].name);
-        let mut octets = std::fs::read(&damaged).unwrap();
-        let nth = octets.len() / 5 * 2 + 40;
-        octets[nth] ^= 1;
-        std::fs::write(damaged, octets).unwrap();
-        std::fs::remove_file(folder.path().join(&queue.files[1].name)).unwrap();
-        let told = check();
-        assert_eq!(told.missing, [(12, 12), (20, 21), (35, 36)]);
-        assert_eq!(told.says().unwrap(), "5 messages (12, 20–21, 35–36) damaged or missing");
+        let damaged = directory.path().join(&queue.files[0].name);
+        let mut bytes = std::fs::read(&damaged).unwrap();
+        let nth = bytes.len() / 5 * 2 + 40;
+        bytes[nth] ^= 1;
+        std::fs::write(damaged, bytes).unwrap();
+        std::fs::remove_file(directory.path().join(&queue.files[1].name)).unwrap();
+        let result = check();
+        assert_eq!(result.missing, [(12, 12), (20, 21), (35, 36)]);
+        assert_eq!(result.problem().unwrap(), "5 messages (12, 20–21, 35–36) damaged or missing");
     }
 }

@@ -1,11 +1,11 @@
-//! Drills that are interrupted, by Ctrl-C or by `timeout`.
+//! Drills that are interrupted, by Ctrl-C or by `timeout`, or that cannot finish.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
-use warren_tests::processes::{Cluster, Node, eventually, program};
+use warren_tests::processes::{Cluster, Node, eventually, program, warren};
 
 /// Starts a drill, and interrupts it once it has printed `said`.
 fn break_off(args: &[&str], temporary: &Path, said: &str, signal: Signal) {
@@ -46,4 +46,15 @@ fn a_cluster_that_stays_is_as_it_was_when_a_drill_is_broken_off() {
             (1..=3).try_for_each(|node| cluster.json(Node(node), "/health").map(drop))
         });
     }
+}
+
+#[test]
+fn a_drill_without_a_majority_fails_after_its_own_timeout() {
+    let cluster = Cluster::start(3);
+    cluster.kill(Node(2));
+    cluster.kill(Node(3));
+    let output = warren(&["drill", "kill-leader", "--patience", "1s", "--data", cluster.path()]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains("timed out after 1 s"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! From the cluster to files.
+//! Streams a cluster's messages into files.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,15 +14,15 @@ use super::BackupError;
 use super::definitions::within;
 use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope};
 use super::parts::Part;
-use super::place::Target;
+use super::storage::Target;
 
-/// How many octets are read at a time.
-const PIECE: usize = 256 << 10;
+/// How many bytes are read at a time.
+const READ_SIZE: usize = 256 << 10;
 
-/// What a backup came to.
+/// The result of a backup.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
-    /// When it was made, in milliseconds since 1970.
+    /// When it was taken, in milliseconds since 1970.
     pub time: u64,
     /// Queues in the backup.
     pub queues: usize,
@@ -30,41 +30,41 @@ pub struct Summary {
     pub messages: u64,
     /// Files that are new or have changed.
     pub written: u64,
-    /// Files that are as before.
+    /// Files that were not rewritten.
     pub unchanged: u64,
-    /// The queues that could not be read, or not in whole.
+    /// The queues that could not be read completely.
     pub unread: Vec<Unread>,
 }
 
-/// A queue that could not be read, or not in whole.
+/// A queue that could not be read completely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Unread {
     /// Its virtual host.
     pub vhost: String,
     /// Its name.
     pub name: String,
-    /// Why.
+    /// The reason.
     pub why: String,
-    /// If the backup has its messages of an earlier moment, that moment.
+    /// The time of the previous backup, if the queue's messages were kept from it.
     pub earlier: Option<u64>,
 }
 
 /// A queue that is being read.
 #[derive(Default)]
-struct Open {
+struct OpenQueue {
     part: Part,
     files: Vec<SavedFile>,
 }
 
-/// Makes a backup. `progress` is told how many messages have come so far.
+/// Takes a backup. `progress` receives the number of messages saved so far.
 ///
 /// # Errors
-/// [`BackupError`]; then the target has what it had before.
+/// The cluster or the files fail. The previous backup in the target stays intact.
 pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn(u64)) -> Result<Summary, BackupError> {
     let vhost = scope.vhost.iter().map(|vhost| ("vhost", vhost.as_str()));
     let query: Vec<_> = vhost.chain(scope.queue.iter().map(|queue| ("queue", queue.as_str()))).collect();
-    let octets = client.stream("/api/backup", &query)?;
-    let mut records = Records { octets, piece: vec![0; PIECE], buffer: BytesMut::new() };
+    let bytes = client.stream("/api/backup", &query)?;
+    let mut records = Records { bytes, chunk: vec![0; READ_SIZE], buffer: BytesMut::new() };
     let plan = match decode(records.next()?) {
         Ok(Record::Note(Note::Plan(plan))) => serde_json::from_value::<BackupPlan>(plan).ok(),
         _ => None,
@@ -72,36 +72,36 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     let plan = plan.ok_or_else(|| broken("unexpected response; the node may run another version"))?;
     target.check_cluster(&plan.cluster, plan.number)?;
 
-    let mut open: BTreeMap<u64, Open> = BTreeMap::new();
+    let mut open: BTreeMap<u64, OpenQueue> = BTreeMap::new();
     let mut ended: BTreeMap<u64, Result<SavedQueue, String>> = BTreeMap::new();
     let planned: BTreeMap<u64, &PlannedQueue> = plan.queues.iter().map(|queue| (queue.id, queue)).collect();
-    let (mut present, mut messages) = (0, 0);
+    let (mut current, mut messages) = (0, 0);
     loop {
         let record = records.next()?;
         match decode(record.clone()).map_err(|error| broken(&error.to_string()))? {
-            Record::Queue(queue) => present = queue.0,
-            // It was deleted just then, or its leader may lack something.
-            Record::Message(_) if planned.get(&present).is_none_or(|queue| queue.unreadable.is_some()) => {}
+            Record::Queue(queue) => current = queue.0,
+            // The queue was just deleted, or its leader may lack messages.
+            Record::Message(_) if planned.get(&current).is_none_or(|queue| queue.unreadable.is_some()) => {}
             Record::Message(saved) => {
-                let Open { part, files } = open.entry(present).or_default();
+                let OpenQueue { part, files } = open.entry(current).or_default();
                 if part.ends_before(saved.offset.0, record.len()) {
-                    files.extend(store(&mut target, present, std::mem::take(part))?);
+                    files.extend(store(&mut target, current, std::mem::take(part))?);
                 }
                 part.add(saved.offset.0, &record);
                 messages += 1;
                 progress(messages);
             }
             Record::Note(Note::Read { next, missing }) => {
-                let Open { part, mut files } = open.remove(&present).unwrap_or_default();
-                files.extend(store(&mut target, present, part)?);
-                if let Some(PlannedQueue { id, vhost, name, .. }) = planned.get(&present) {
+                let OpenQueue { part, mut files } = open.remove(&current).unwrap_or_default();
+                files.extend(store(&mut target, current, part)?);
+                if let Some(PlannedQueue { id, vhost, name, .. }) = planned.get(&current) {
                     let (vhost, name) = (vhost.clone(), name.clone());
                     ended.insert(*id, Ok(SavedQueue { vhost, name, id: *id, time: plan.time, next, missing, files }));
                 }
             }
             Record::Note(Note::Failed(why)) => {
-                open.remove(&present);
-                ended.insert(present, Err(why));
+                open.remove(&current);
+                ended.insert(current, Err(why));
             }
             Record::Note(Note::Over) => break,
             Record::Note(Note::Broken(why)) => return Err(broken(&why)),
@@ -126,7 +126,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
                 }
                 queues.push(queue);
             }
-            // Better its messages of an earlier moment than none.
+            // The messages of the previous backup are better than none.
             Err(why) => {
                 let earlier = before.queues.iter().find(|queue| queue.id == *id);
                 summary.unread.push(unread(why, earlier.map(|queue| queue.time)));
@@ -148,7 +148,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
 fn store(target: &mut Target, queue: u64, part: Part) -> Result<Option<SavedFile>, BackupError> {
     let file = part.file(queue);
     if let Some(file) = &file {
-        target.put(&file.name, &part.octets)?;
+        target.put(&file.name, &part.bytes)?;
     }
     Ok(file)
 }
@@ -157,7 +157,7 @@ fn broken(why: &str) -> BackupError {
     BackupError::Broken(why.to_owned())
 }
 
-/// Numbers of messages for people, such as `3 messages (7, 10–11)`.
+/// Formats offsets, such as `3 messages (7, 10–11)`.
 pub(super) fn numbers(ranges: &[(u64, u64)]) -> String {
     const NAMED: usize = 20;
     let count: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
@@ -169,10 +169,10 @@ pub(super) fn numbers(ranges: &[(u64, u64)]) -> String {
     format!("{} ({}{more})", plural(count, "message"), named.collect::<Vec<_>>().join(", "))
 }
 
-/// The records of the cluster's answer.
+/// The records of the cluster's response.
 struct Records<R> {
-    octets: R,
-    piece: Vec<u8>,
+    bytes: R,
+    chunk: Vec<u8>,
     buffer: BytesMut,
 }
 
@@ -182,9 +182,9 @@ impl<R: Read> Records<R> {
             if let Some(record) = take(&mut self.buffer).map_err(|error| broken(&error.to_string()))? {
                 return Ok(record);
             }
-            match self.octets.read(&mut self.piece) {
+            match self.bytes.read(&mut self.chunk) {
                 Ok(0) => return Err(broken("the node stopped responding")),
-                Ok(length) => self.buffer.extend_from_slice(&self.piece[..length]),
+                Ok(length) => self.buffer.extend_from_slice(&self.chunk[..length]),
                 Err(error) => return Err(broken(&error.to_string())),
             }
         }
@@ -194,7 +194,7 @@ impl<R: Read> Records<R> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn numbers_are_told_as_ranges() {
+    fn offsets_are_formatted_as_ranges() {
         assert_eq!(super::numbers(&[(7, 7)]), "1 message (7)");
         assert_eq!(super::numbers(&[(7, 7), (10, 11)]), "3 messages (7, 10–11)");
         let many: Vec<(u64, u64)> = (0..30).map(|number| (number * 2, number * 2)).collect();

@@ -1,0 +1,546 @@
+//! The sections and options of the configuration, with their defaults.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Network, Period, Secret, Share, Size, SourceError, address};
+
+/// All options of a node. In files, an option has the name of its field, with hyphens.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Config {
+    /// The node's identity and data directory.
+    pub node: NodeConfig,
+    /// The AMQP 0-9-1 listener and its limits.
+    pub amqp: AmqpConfig,
+    /// TLS for AMQP clients.
+    pub tls: TlsConfig,
+    /// Replication traffic between nodes.
+    pub peer: PeerConfig,
+    /// Gossip, and traffic of the catalog.
+    pub membership: MembershipConfig,
+    /// Management API, metrics and health.
+    pub http: HttpConfig,
+    /// The node's cluster, and how the node finds it.
+    pub cluster: ClusterConfig,
+    /// Time-outs and windows of the replication protocol.
+    pub replication: ReplicationConfig,
+    /// The policy file.
+    pub policy: PolicyConfig,
+    /// Logging.
+    pub log: LogConfig,
+    /// The thresholds at which publishers are blocked.
+    pub alarms: AlarmConfig,
+    /// The user that a new cluster starts with.
+    pub users: UserConfig,
+    /// Logins with access tokens.
+    pub oauth: OauthConfig,
+}
+
+/// `[node]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct NodeConfig {
+    /// The node's name, which never changes; its identity in the cluster is made from it.
+    pub name: String,
+    /// What the node may be lost together with: a rack, a room, a data centre. Two
+    /// copies of a queue are in one zone only if no other has a live node.
+    pub zone: String,
+    /// Whether the node only votes: it has no copies of queues and no clients.
+    pub votes_only: bool,
+    /// The directory for all of the node's data.
+    pub data: PathBuf,
+    /// Queue shards, 0 = one for each core.
+    pub shards: usize,
+    /// Threads for connections and shards, 0 = one for each core.
+    pub threads: usize,
+    /// The file that holds the process id while the node runs.
+    pub pid_file: Option<PathBuf>,
+    /// How long a stopping node waits until another replica is complete, for queues that only
+    /// this node has completely (§6.5).
+    pub stop_wait: Period,
+}
+
+/// `[amqp]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct AmqpConfig {
+    /// Where clients connect.
+    #[serde(deserialize_with = "address::read")]
+    pub listen: SocketAddr,
+    /// The product name that is announced to clients. Some of them change their behaviour by it.
+    pub product: String,
+    /// The version that is announced to clients.
+    pub version: String,
+    /// The maximum number of client connections.
+    pub max_connections: usize,
+    /// Heartbeat interval offered to clients, 0s = none.
+    pub heartbeat: Period,
+    /// Largest frame offered to clients.
+    pub frame_max: Size,
+    /// The maximum number of channels per connection, offered to clients.
+    pub channel_max: u16,
+    /// How long a client may take from connecting to an open connection.
+    pub handshake_timeout: Period,
+    /// The maximum bytes of one connection's publishes on their way inside the cluster. Beyond that
+    /// the connection is not read from.
+    pub publish_budget: Size,
+    /// The largest message body that is accepted.
+    pub max_message_size: Size,
+    /// The maximum bytes of publishes in one transaction.
+    pub transaction_budget: Size,
+    /// How long a client may hold a delivery without acknowledging it, 0s = for ever.
+    pub consumer_timeout: Period,
+    /// How long requests wait for a queue that has no leader.
+    pub queue_timeout: Period,
+    /// Whether a proxy in front of this node tells it the clients' addresses.
+    pub proxy_protocol: bool,
+}
+
+/// `[tls]`
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct TlsConfig {
+    /// Where clients connect with TLS; absent = nowhere.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub listen: Option<SocketAddr>,
+    /// The node's certificate and the intermediate ones up to its authority, as PEM.
+    pub certificate: Option<PathBuf>,
+    /// The certificate's private key, as PEM.
+    pub key: Option<PathBuf>,
+    /// The authorities that clients' certificates are signed by, as PEM.
+    pub authorities: Option<PathBuf>,
+    /// Whether clients have to present a certificate.
+    pub client_certificates: ClientCertificates,
+    /// Which part of a client's certificate is the user name of an EXTERNAL login.
+    pub login_from: LoginFrom,
+}
+
+/// Which certificates clients have to present.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClientCertificates {
+    /// None.
+    #[default]
+    Ignored,
+    /// A valid one, or none.
+    Optional,
+    /// A valid one.
+    Required,
+}
+
+/// Which part of a certificate is a user's name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LoginFrom {
+    /// The subject's common names.
+    CommonName,
+    /// The whole subject, by RFC 4514.
+    #[default]
+    DistinguishedName,
+}
+
+/// `[peer]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PeerConfig {
+    /// Where replication and catalog traffic of the other nodes is received.
+    #[serde(deserialize_with = "address::read")]
+    pub listen: SocketAddr,
+    /// The `host:port` that the other nodes dial, if it is not `listen`.
+    pub advertise: Option<String>,
+}
+
+/// `[membership]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct MembershipConfig {
+    /// Where gossip (UDP) and catalog traffic (TCP, same port) are received.
+    #[serde(deserialize_with = "address::read")]
+    pub listen: SocketAddr,
+    /// The `host:port` under which the other nodes reach it, if it is not `listen`.
+    pub advertise: Option<String>,
+}
+
+/// `[http]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct HttpConfig {
+    /// Where the management API, `/metrics` and `/health` are served.
+    #[serde(deserialize_with = "address::read")]
+    pub listen: SocketAddr,
+    /// The `host:port` under which the other nodes reach it, if it is not `listen`.
+    pub advertise: Option<String>,
+    /// Another address that serves `/metrics`; absent = port 15692, if `listen` has its default
+    /// port and 15692 is free.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub metrics_listen: Option<SocketAddr>,
+    /// Whether `/metrics` at `listen` needs no login. Otherwise it needs the tag `monitoring`.
+    pub public_metrics: bool,
+    /// The folder of a test cluster on this machine whose nodes may be hurt from the management page.
+    pub drills: Option<PathBuf>,
+    /// The node's certificate for HTTPS and the intermediate ones up to its authority, as PEM.
+    pub certificate: Option<PathBuf>,
+    /// The certificate's private key, as PEM.
+    pub key: Option<PathBuf>,
+    /// Whether other machines are also answered without TLS.
+    pub admit_without_tls: bool,
+    /// Addresses and CIDR networks of reverse proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<Network>,
+    /// Absent = that of release 0.1.0 if it has made the data folder, otherwise RabbitMQ's.
+    pub dialect: Option<Dialect>,
+}
+
+/// How the routes answer that both RabbitMQ and release 0.1.0 have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
+    /// As RabbitMQ does.
+    #[serde(rename = "rabbitmq")]
+    RabbitMq,
+    /// As release 0.1.0 did.
+    #[serde(rename = "warren-0.1")]
+    First,
+}
+
+/// `[cluster]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ClusterConfig {
+    /// The cluster's name; nodes of other clusters are refused.
+    pub name: String,
+    /// Membership addresses (`host:port`) of some nodes; the first one forms a new
+    /// cluster. Empty = a cluster of this node alone.
+    pub seeds: Vec<String>,
+    /// How many nodes a new cluster waits for before it forms; absent = as many
+    /// as there are seeds.
+    pub expected_size: Option<usize>,
+    /// The definitions that a new cluster starts with, a file as RabbitMQ exports it.
+    pub definitions: Option<PathBuf>,
+    /// The file with the secret by which the cluster's nodes know each other; absent = they
+    /// believe everybody.
+    pub secret_file: Option<PathBuf>,
+    /// Whether nodes without the secret are admitted, too: while a running cluster gets one.
+    pub admit_without_secret: bool,
+    /// How long a node may serve consumers without the catalog's renewal (§6.7).
+    pub lease: Period,
+}
+
+/// `[replication]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ReplicationConfig {
+    /// A mirror that leaves an entry unanswered this long leaves the in-sync set (§4.4).
+    pub mirror_timeout: Period,
+    /// A leader whose own disk leaves a write unanswered this long resigns (§4.6).
+    pub disk_stall_timeout: Period,
+    /// The maximum bytes on their way to one mirror of one queue.
+    pub window: Size,
+    /// Bytes of a queue's newest entries kept in memory for its mirrors.
+    pub tail: Size,
+    /// A queue's checkpoint is written again after this many bytes of log.
+    pub checkpoint: Size,
+    /// How long a leader that is to hand over waits until its successor has everything. After
+    /// that it goes on leading (§6.5).
+    pub drain_timeout: Period,
+    /// How long a new leader waits for the claims of live nodes (§6.8).
+    pub reattach_grace: Period,
+    /// How long a publish may wait for a confirm before it is nacked (§4.5).
+    pub confirm_timeout: Period,
+}
+
+/// `[policy]`
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PolicyConfig {
+    /// The policy file; absent = policies come from `warren policy apply` alone.
+    pub file: Option<PathBuf>,
+}
+
+/// `[log]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct LogConfig {
+    /// The level of modules that have none of their own.
+    pub level: Level,
+    /// Whether lines are for people (`text`) or for machines (`json`). Each event is one line.
+    pub format: LogFormat,
+    /// The levels of single modules, named as in the log's lines.
+    pub modules: BTreeMap<String, Level>,
+}
+
+/// How much is logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// Nothing.
+    Off,
+    /// What an operator has to act on.
+    Error,
+    /// What an operator may have to act on.
+    Warn,
+    /// What happened to the node and the cluster.
+    Info,
+    /// What happened to single connections and queues.
+    Debug,
+    /// Everything.
+    Trace,
+}
+
+/// The shape of a log line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people.
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// `[alarms]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct AlarmConfig {
+    /// Resident memory above which publishers are blocked on all nodes.
+    pub memory_high_watermark: Share,
+    /// Free disk space below which publishers are blocked on all nodes.
+    pub disk_free_limit: Size,
+}
+
+/// `[users]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct UserConfig {
+    /// The administrator made when a cluster forms.
+    pub default_user: String,
+    /// Its password.
+    pub default_password: Secret,
+    /// The file that holds it instead.
+    pub default_password_file: Option<PathBuf>,
+    /// Users who may connect from the node's own machine only.
+    pub loopback_only: Vec<String>,
+}
+
+/// `[oauth]`, with RabbitMQ's names. Clients may log in with access tokens if it says where the keys
+/// are.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct OauthConfig {
+    /// The file with the keys that tokens are signed with, a JWK set.
+    pub jwks_file: Option<PathBuf>,
+    /// The address of such keys, if there is no file.
+    pub jwks_url: Option<String>,
+    /// Who has to have issued the tokens. Without the other two, the issuer is asked for its keys.
+    pub issuer: Option<String>,
+    /// The authorities that the server of the keys may be signed by, as PEM; absent = those of the
+    /// system.
+    pub authorities: Option<PathBuf>,
+    /// The name by which tokens mean this cluster.
+    pub resource_server_id: String,
+    /// Whether tokens have to be for that name (`aud`).
+    pub verify_aud: bool,
+    /// What scopes for this cluster begin with; absent = that name and a dot.
+    pub scope_prefix: Option<String>,
+    /// Claims with further scopes, separated by spaces; a dot leads into an object.
+    pub additional_scopes_key: String,
+    /// The claims with the user's name that come before `sub` and `client_id`.
+    pub preferred_username_claims: Vec<String>,
+    /// What other scopes mean here.
+    pub scope_aliases: BTreeMap<String, Vec<String>>,
+}
+
+impl Default for OauthConfig {
+    fn default() -> Self {
+        Self {
+            jwks_file: None,
+            jwks_url: None,
+            issuer: None,
+            authorities: None,
+            resource_server_id: "rabbitmq".to_owned(),
+            verify_aud: true,
+            scope_prefix: None,
+            additional_scopes_key: String::new(),
+            preferred_username_claims: Vec::new(),
+            scope_aliases: BTreeMap::new(),
+        }
+    }
+}
+
+impl Default for NodeConfig {
+    fn default() -> Self {
+        Self {
+            name: "warren-1".to_owned(),
+            zone: String::new(),
+            votes_only: false,
+            data: PathBuf::from("data"),
+            shards: 0,
+            threads: 0,
+            pid_file: None,
+            stop_wait: Period::secs(10),
+        }
+    }
+}
+
+impl Default for AmqpConfig {
+    fn default() -> Self {
+        Self {
+            listen: SocketAddr::from(([127, 0, 0, 1], 5672)),
+            product: "RabbitMQ".to_owned(),
+            version: "3.13.7".to_owned(),
+            max_connections: 10_000,
+            heartbeat: Period::secs(60),
+            frame_max: Size::bytes(128 * 1024),
+            channel_max: 2047,
+            handshake_timeout: Period::secs(10),
+            publish_budget: Size::mib(16),
+            max_message_size: Size::mib(128),
+            transaction_budget: Size::mib(256),
+            consumer_timeout: Period::secs(30 * 60),
+            queue_timeout: Period::secs(30),
+            proxy_protocol: false,
+        }
+    }
+}
+
+impl Default for PeerConfig {
+    fn default() -> Self {
+        Self { listen: SocketAddr::from(([127, 0, 0, 1], 7100)), advertise: None }
+    }
+}
+
+impl Default for MembershipConfig {
+    fn default() -> Self {
+        Self { listen: SocketAddr::from(([127, 0, 0, 1], 7200)), advertise: None }
+    }
+}
+
+impl Default for HttpConfig {
+    fn default() -> Self {
+        Self {
+            listen: SocketAddr::from(([127, 0, 0, 1], 15672)),
+            advertise: None,
+            metrics_listen: None,
+            public_metrics: true,
+            drills: None,
+            certificate: None,
+            key: None,
+            admit_without_tls: false,
+            trusted_proxies: Vec::new(),
+            dialect: None,
+        }
+    }
+}
+
+impl Default for ClusterConfig {
+    fn default() -> Self {
+        Self {
+            name: "warren".to_owned(),
+            seeds: Vec::new(),
+            expected_size: None,
+            definitions: None,
+            secret_file: None,
+            admit_without_secret: false,
+            lease: Period::millis(600),
+        }
+    }
+}
+
+impl Default for ReplicationConfig {
+    fn default() -> Self {
+        Self {
+            mirror_timeout: Period::secs(2),
+            disk_stall_timeout: Period::secs(5),
+            window: Size::mib(16),
+            tail: Size::mib(16),
+            checkpoint: Size::mib(4),
+            drain_timeout: Period::secs(5),
+            reattach_grace: Period::secs(2),
+            confirm_timeout: Period::secs(30),
+        }
+    }
+}
+
+impl Default for LogConfig {
+    fn default() -> Self {
+        let quiet = ["chitchat", "h2", "hyper", "tonic", "tower"];
+        let mut modules: BTreeMap<_, _> = quiet.iter().map(|module| ((*module).to_owned(), Level::Warn)).collect();
+        // It reports every late heartbeat. Membership logs what matters of that.
+        modules.insert("openraft".to_owned(), Level::Off);
+        // The audit log is independent of the general level.
+        modules.insert("audit".to_owned(), Level::Info);
+        Self { level: Level::Info, format: LogFormat::Text, modules }
+    }
+}
+
+impl Default for AlarmConfig {
+    fn default() -> Self {
+        Self { memory_high_watermark: Share::Percent(40), disk_free_limit: Size::mib(512) }
+    }
+}
+
+impl Default for UserConfig {
+    fn default() -> Self {
+        Self {
+            default_user: "guest".to_owned(),
+            default_password: "guest".into(),
+            default_password_file: None,
+            loopback_only: vec!["guest".to_owned()],
+        }
+    }
+}
+
+impl ClusterConfig {
+    /// How many nodes a new cluster consists of when it forms.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.expected_size.unwrap_or(self.seeds.len()).max(1)
+    }
+}
+
+impl PeerConfig {
+    /// The address that the other nodes dial.
+    #[must_use]
+    pub fn advertised(&self) -> String {
+        advertised(self.advertise.as_deref(), self.listen)
+    }
+}
+
+impl MembershipConfig {
+    /// The address under which the other nodes reach gossip and catalog.
+    #[must_use]
+    pub fn advertised(&self) -> String {
+        advertised(self.advertise.as_deref(), self.listen)
+    }
+}
+
+impl HttpConfig {
+    /// The address under which the other nodes reach the management API.
+    #[must_use]
+    pub fn advertised(&self) -> String {
+        advertised(self.advertise.as_deref(), self.listen)
+    }
+}
+
+impl UserConfig {
+    /// The password of the default user.
+    ///
+    /// # Errors
+    /// If it is in a file that cannot be read.
+    pub fn password(&self) -> Result<Secret, SourceError> {
+        self.default_password_file.as_deref().map_or_else(|| Ok(self.default_password.clone()), Secret::read)
+    }
+}
+
+fn advertised(advertise: Option<&str>, listen: SocketAddr) -> String {
+    advertise.map_or_else(|| listen.to_string(), str::to_owned)
+}
+
+impl Config {
+    /// Whether other machines can reach the ports for the cluster's nodes.
+    #[must_use]
+    pub fn is_reachable(&self) -> bool {
+        [self.peer.listen, self.membership.listen].iter().any(|listen| !listen.ip().is_loopback())
+    }
+}

@@ -1,0 +1,155 @@
+//! Checks that go beyond the type of a single option.
+
+use crate::{ClientCertificates, Config, Period, Problem};
+
+impl Config {
+    /// Problems between values that are individually well formed. The keys in `invalid` had
+    /// mistakes and have their defaults now, so problems that involve them are not reported.
+    pub fn problems(&self, invalid: &[String]) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let known = |keys: &[&str]| !keys.iter().any(|key| invalid.iter().any(|invalid| invalid.starts_with(key)));
+        let mut expect = |holds: bool, key: &str, reason: &str| {
+            if !holds {
+                problems.push(Problem::new(key, reason));
+            }
+        };
+        let name = &self.node.name;
+        let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@');
+        expect(
+            !name.is_empty() && name.len() <= 128 && name.chars().all(plain),
+            "node.name",
+            "expected 1 to 128 letters, digits, '-', '_', '.' or '@'",
+        );
+        expect(!self.cluster.name.is_empty(), "cluster.name", "expected a name, found an empty string");
+        expect(
+            !self.node.votes_only || self.node.zone.is_empty(),
+            "node.zone",
+            "expected no zone, since node.votes-only is set: zones only affect queue replicas",
+        );
+        expect(self.node.threads <= 256, "node.threads", "expected at most 256");
+        expect(self.node.shards <= 256, "node.shards", "expected at most 256");
+        expect(!self.amqp.product.is_empty(), "amqp.product", "expected a name, found an empty string");
+        expect(is_version(&self.amqp.version), "amqp.version", "expected three numbers, such as 3.13.7");
+        expect(self.amqp.max_connections > 0, "amqp.max-connections", "expected at least 1");
+        expect(self.amqp.channel_max > 0, "amqp.channel-max", "expected at least 1");
+        let frame_max = self.amqp.frame_max.get();
+        expect(
+            (4096..=u64::from(u32::MAX)).contains(&frame_max),
+            "amqp.frame-max",
+            "expected at least 4096 bytes and less than 4GiB",
+        );
+        expect(
+            self.amqp.heartbeat.get().as_secs() <= u64::from(u16::MAX)
+                && self.amqp.heartbeat.get().subsec_millis() == 0,
+            "amqp.heartbeat",
+            "expected whole seconds, at most 65535",
+        );
+        expect(
+            (Period::millis(100)..=Period::secs(60)).contains(&self.cluster.lease),
+            "cluster.lease",
+            "expected 100ms to 60s",
+        );
+        let tls = &self.tls;
+        for (path, key) in [(&tls.certificate, "tls.certificate"), (&tls.key, "tls.key")] {
+            expect(
+                tls.listen.is_none() || path.is_some() || !known(&[key]),
+                key,
+                "expected a file, since tls.listen is set",
+            );
+        }
+        expect(
+            tls.client_certificates == ClientCertificates::Ignored
+                || tls.authorities.is_some()
+                || !known(&["tls.authorities"]),
+            "tls.authorities",
+            "expected a CA certificate file, since tls.client-certificates is enabled",
+        );
+        let http = &self.http;
+        for (path, key, wants) in [
+            (&http.certificate, "http.certificate", http.key.is_some() || http.admit_without_tls),
+            (&http.key, "http.key", http.certificate.is_some()),
+        ] {
+            expect(
+                !wants || path.is_some() || !known(&[key]),
+                key,
+                "expected a file: HTTPS requires both a certificate and a key",
+            );
+        }
+        let oauth = &self.oauth;
+        let fetches_from_issuer = oauth.jwks_file.is_none() && oauth.jwks_url.is_none();
+        let issuer = oauth.issuer.as_ref().filter(|_| fetches_from_issuer);
+        for (address, key) in [(oauth.jwks_url.as_ref(), "oauth.jwks-url"), (issuer, "oauth.issuer")] {
+            expect(
+                address.is_none_or(|address| is_tamper_proof(address)),
+                key,
+                "expected an https:// URL, since anyone who can alter the keys can log in as any user",
+            );
+        }
+        expect(
+            !oauth.resource_server_id.is_empty(),
+            "oauth.resource-server-id",
+            "expected a name, found an empty string",
+        );
+        let seeds = &self.cluster.seeds;
+        for (index, seed) in seeds.iter().enumerate() {
+            expect(
+                is_host_and_port(seed),
+                &format!("cluster.seeds.{index}"),
+                "expected host:port, the membership address of a node",
+            );
+        }
+        expect(
+            !self.cluster.admit_without_secret
+                || self.cluster.secret_file.is_some()
+                || !known(&["cluster.secret-file"]),
+            "cluster.secret-file",
+            "expected a file, since cluster.admit-without-secret is set",
+        );
+        expect(self.cluster.expected_size != Some(0), "cluster.expected-size", "expected at least 1");
+        expect(
+            self.cluster.size() == 1 || !seeds.is_empty() || !known(&["cluster.seeds"]),
+            "cluster.expected-size",
+            "more than one node, but cluster.seeds is empty: expected the membership address of at least one node",
+        );
+        for (section, listen, advertise) in [
+            ("peer", self.peer.listen, &self.peer.advertise),
+            ("membership", self.membership.listen, &self.membership.advertise),
+            ("http", self.http.listen, &self.http.advertise),
+        ] {
+            match advertise {
+                Some(address) => expect(
+                    is_host_and_port(address),
+                    &format!("{section}.advertise"),
+                    "expected the host:port at which the other nodes reach this node",
+                ),
+                None => expect(
+                    !listen.ip().is_unspecified()
+                        || self.cluster.size() == 1
+                        || !known(&[&format!("{section}.advertise"), "cluster"]),
+                    &format!("{section}.listen"),
+                    &format!(
+                        "listens on all interfaces: set {section}.advertise to the address that the other \
+                         nodes use"
+                    ),
+                ),
+            }
+        }
+        problems
+    }
+}
+
+/// Whether this is a version of three numbers, since some clients parse it.
+fn is_version(text: &str) -> bool {
+    let numbers: Vec<&str> = text.split('.').collect();
+    numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u16>().is_ok())
+}
+
+/// Whether responses from this URL cannot be tampered with. Loopback is allowed for testing.
+fn is_tamper_proof(address: &str) -> bool {
+    let host = address.strip_prefix("http://").and_then(|rest| rest.split(['/', ':']).next());
+    address.starts_with("https://") || matches!(host, Some("127.0.0.1" | "localhost"))
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
+}

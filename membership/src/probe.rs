@@ -1,0 +1,75 @@
+//! Queries a node's identity with the cluster secret, but without joining. This shows whether a node on
+//! this machine could connect to it.
+
+use std::error::Error;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tonic::{Code, Status};
+use warren_peer::catalog::Nothing;
+use warren_trust::Trust;
+
+use crate::clock;
+use crate::peers::connect;
+
+/// How long to wait for an answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a node could not be probed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    /// The address is not `host:port`.
+    #[error("invalid address")]
+    InvalidAddress,
+    /// The node did not respond in time.
+    #[error("no response")]
+    Timeout,
+    /// The connection failed, or the node rejected the secret.
+    #[error("{}", root_cause(.0))]
+    Request(Box<Status>),
+}
+
+/// A node's response to [`probe`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeInfo {
+    /// Its name.
+    pub name: String,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// Where other nodes reach its replication port.
+    pub peer: String,
+    /// By how many milliseconds its clock is ahead of the one here.
+    pub ahead: i64,
+}
+
+/// Probes the node at this membership address. Returns `None` for an early version that does not
+/// support the request.
+///
+/// # Errors
+/// The node does not respond, or rejects the secret.
+pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, ProbeError> {
+    let mut client = connect(address, trust).ok_or(ProbeError::InvalidAddress)?;
+    let asked = clock::wall();
+    let answer = timeout(TIMEOUT, client.greet(Nothing {})).await.map_err(|_| ProbeError::Timeout)?;
+    let answered = clock::wall();
+    match answer {
+        Ok(greeting) => {
+            let greeting = greeting.into_inner();
+            // The answer was given about half-way between.
+            let here = asked.midpoint(answered);
+            let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(here);
+            Ok(Some(NodeInfo { name: greeting.name, cluster: greeting.cluster, peer: greeting.peer, ahead }))
+        }
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) => Err(ProbeError::Request(Box::new(status))),
+    }
+}
+
+/// The innermost cause, which is the most specific.
+fn root_cause(status: &Status) -> String {
+    let mut cause: &dyn Error = status;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    cause.to_string()
+}

@@ -1,0 +1,115 @@
+//! The watermark of each disk in a cluster (§5.5): its last process, and the sequence number that it
+//! has vouched for as durable. Every node stores the others' watermarks, and gossips those of nodes that
+//! are down. A disk that was restored from a copy is thus detected even after all nodes were down.
+
+use serde::{Deserialize, Serialize};
+use warren_replication::types::{Boot, Member, NodeId, Process};
+
+/// One entry per node, for its present disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Watermarks(Vec<Watermark>);
+
+/// The newest state that a disk is known to have had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Watermark {
+    /// The last process that ran with the disk.
+    pub(crate) process: Process,
+    /// When that process started, by its own clock; 0 if it was never heard. The boot alone is not enough:
+    /// a restored disk counts the same boots again.
+    pub(crate) started: u64,
+    /// The sequence number up to which the store was on disk.
+    pub(crate) sequence: u64,
+}
+
+impl Watermarks {
+    /// Records a watermark. It replaces that of another disk of the same node.
+    pub(crate) fn note(&mut self, watermark: Watermark) {
+        match self.0.iter_mut().find(|known| known.process.node == watermark.process.node) {
+            Some(known) if known.process.member() == watermark.process.member() => {
+                let sequence = watermark.sequence.max(known.sequence);
+                if (watermark.process.boot, watermark.started) > (known.process.boot, known.started) {
+                    *known = watermark;
+                }
+                known.sequence = sequence;
+            }
+            Some(known) => *known = watermark,
+            None => self.0.push(watermark),
+        }
+    }
+
+    /// The catalog has registered this process. So its boot must not appear again, even if the process
+    /// itself was never heard.
+    pub(crate) fn registered(&mut self, process: Process) {
+        let unheard = Watermark { process, started: 0, sequence: 0 };
+        match self.0.iter().find(|known| known.process.node == process.node) {
+            // This is a newer disk, which the catalog does not know yet.
+            Some(known) if known.process.member() != process.member() => {}
+            _ => self.note(unheard),
+        }
+    }
+
+    /// The last known boot of a disk, and up to where its store was on disk.
+    pub(crate) fn of(&self, disk: Member) -> Option<(Boot, u64)> {
+        let known = self.0.iter().find(|known| known.process.member() == disk);
+        known.map(|known| (known.process.boot, known.sequence))
+    }
+
+    /// Whether a process started with an older state of its disk than is known here. `found` is the last
+    /// sequence number that it found in its store.
+    pub(crate) fn is_rollback(&self, process: Process, started: u64, found: u64) -> bool {
+        let known = self.0.iter().find(|known| known.process.member() == process.member());
+        known.is_some_and(|known| {
+            let same = known.process.boot == process.boot && (known.started == started || known.started == 0);
+            !same && (found < known.sequence || process.boot < known.process.boot)
+        })
+    }
+
+    /// Keeps only the entries of these nodes.
+    pub(crate) fn retain(&mut self, keep: impl Fn(NodeId) -> bool) {
+        self.0.retain(|known| keep(known.process.node));
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = Watermark> {
+        self.0.iter().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::types::Incarnation;
+
+    use super::*;
+
+    #[test]
+    fn the_highest_watermark_of_a_disk_is_kept() {
+        let process = |disk, boot| Process { node: NodeId(1), incarnation: Incarnation(disk), boot: Boot(boot) };
+        let watermark = |process, sequence| Watermark { process, started: 1, sequence };
+        let mut watermarks = Watermarks::default();
+        watermarks.note(watermark(process(1, 2), 50));
+        watermarks.note(watermark(process(1, 1), 70));
+        watermarks.note(watermark(process(1, 2), 60));
+        assert_eq!(watermarks.of(process(1, 9).member()), Some((Boot(2), 70)));
+        watermarks.note(watermark(process(2, 1), 5));
+        assert_eq!(watermarks.of(process(1, 9).member()), None, "the node has another disk");
+        assert_eq!(watermarks.iter().len(), 1);
+        watermarks.registered(process(1, 3));
+        watermarks.registered(process(2, 4));
+        let last = Watermark { process: process(2, 4), started: 0, sequence: 5 };
+        assert_eq!(watermarks.iter().collect::<Vec<_>>(), [last]);
+    }
+
+    #[test]
+    fn a_restored_disk_is_detected_by_its_state_at_startup() {
+        let process = |boot| Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(boot) };
+        let mut watermarks = Watermarks::default();
+        assert!(!watermarks.is_rollback(process(1), 10, 0), "nothing is known of it");
+        watermarks.note(Watermark { process: process(3), started: 30, sequence: 500 });
+        assert!(!watermarks.is_rollback(process(3), 30, 100), "it is the process that has said so");
+        assert!(!watermarks.is_rollback(process(4), 40, 500), "it has found everything");
+        assert!(watermarks.is_rollback(process(4), 40, 499));
+        assert!(watermarks.is_rollback(process(3), 40, 100), "another process counts the same boot");
+        assert!(watermarks.is_rollback(process(2), 40, 900), "an earlier boot comes again");
+        watermarks.registered(process(4));
+        assert!(!watermarks.is_rollback(process(4), 40, 100), "of this boot nothing else is known");
+    }
+}

@@ -1,0 +1,42 @@
+//! The files of `warren backup` and `warren restore`: a cluster's messages and definitions.
+//!
+//! - `manifest`: the list of queues and files; `definitions`: selects the definitions in a scope
+//! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
+//! - `save`, `restore`: the transfer from and to a cluster
+//!
+//! The manifest is written last and completes a backup. Until then, the directory holds the previous one.
+
+mod definitions;
+mod manifest;
+mod parts;
+mod restore;
+mod save;
+mod storage;
+
+use std::path::PathBuf;
+
+use warren_http_client::ClientError;
+
+pub use manifest::{Manifest, SavedFile, SavedQueue, Scope};
+pub use restore::{QueueOutcome, Restore};
+pub use save::{Summary, Unread, save};
+pub use storage::{Source, Target};
+
+/// Why a backup or restore failed as a whole.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The cluster does not respond, or rejects the request.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The cluster's response ended early or is corrupt.
+    #[error("the backup is incomplete; any previous backup is unchanged: {0}")]
+    Broken(String),
+    /// A file or directory cannot be read or written.
+    #[error("{}: {reason}", path.display())]
+    File {
+        /// Its path.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
