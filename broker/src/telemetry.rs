@@ -85,8 +85,9 @@ impl Visit for Line {
     }
 }
 
-/// Modules that were part of `warren` in early versions. Configurations may still use these names.
-const MOVED: [(&str, &str); 12] = [
+/// Module names of earlier releases, which configurations may still use, and their successors. A module
+/// that was split has several entries.
+const MOVED: &[(&str, &str)] = &[
     ("warren::channel", "warren_amqp_server::channel"),
     ("warren::connection", "warren_amqp_server::connection"),
     ("warren::direct", "warren_broker::direct"),
@@ -94,19 +95,27 @@ const MOVED: [(&str, &str); 12] = [
     ("warren::management", "warren_http"),
     ("warren::node", "warren_node"),
     ("warren::peer", "warren_broker::peer"),
-    ("warren::policy", "warren_http::policy"),
+    ("warren::policy", "warren_policy_file"),
     ("warren::remote", "warren_links"),
     ("warren::shard", "warren_broker::shard"),
     ("warren::tls", "warren_tls"),
     ("warren::transfer", "warren_broker::transfer"),
+    ("warren_management", "warren_backup"),
+    ("warren_management", "warren_http"),
+    ("warren_management", "warren_http::handlers"),
+    ("warren_management", "warren_policy_file"),
+    ("warren_management", "warren_standby"),
+    ("warren_management::backup", "warren_backup"),
+    ("warren_management::backup::saving", "warren_backup::save"),
+    ("warren_management::policy", "warren_policy_file"),
+    ("warren_management::standby", "warren_standby"),
 ];
 
 fn filter(config: &LogConfig) -> Targets {
-    let today = |module: &String| {
-        let moved = MOVED.iter().find_map(|(before, now)| Some((now, module.strip_prefix(before)?)));
-        moved.map_or_else(|| module.clone(), |(now, rest)| format!("{now}{rest}"))
-    };
-    let modules = config.modules.iter().map(|(module, level)| (today(module), level_filter(*level)));
+    let modules = config.modules.iter().flat_map(|(module, level)| {
+        let successors = MOVED.iter().filter_map(|(old, new)| Some(format!("{new}{}", module.strip_prefix(old)?)));
+        successors.chain([module.clone()]).map(|target| (target, level_filter(*level)))
+    });
     Targets::new().with_default(level_filter(config.level)).with_targets(modules)
 }
 
@@ -136,5 +145,15 @@ mod tests {
         assert!(!filter.would_enable("warren_node", &Is::DEBUG));
         assert!(filter.would_enable("warren_broker::peer::outgoing", &Is::DEBUG));
         assert!(!filter.would_enable("openraft::core", &Is::INFO));
+    }
+
+    #[test]
+    fn a_module_that_was_split_selects_all_its_successors() {
+        let mut config = LogConfig::default();
+        config.modules.insert("warren_management".to_owned(), Level::Debug);
+        let filter = filter(&config);
+        for target in ["warren_http::listener", "warren_standby::site", "warren_policy_file::watch"] {
+            assert!(filter.would_enable(target, &Is::DEBUG), "{target}");
+        }
     }
 }

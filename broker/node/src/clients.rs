@@ -13,9 +13,9 @@ use warren_amqp_server::connection::AmqpServer;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
 use warren_catalog::State;
-use warren_http::Cluster;
 use warren_links::OwnBroker;
 use warren_membership::{Load, Usage, clock};
+use warren_service::Cluster;
 
 use super::handle::Node;
 

@@ -9,7 +9,6 @@ use warren_broker::events;
 use warren_broker::passwords::hash;
 use warren_broker::ports::CatalogAccess;
 use warren_catalog::{Command, Permissions};
-use warren_http::{Cluster, definitions};
 
 use super::NodeError;
 use super::handle::Node;
@@ -25,7 +24,7 @@ pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
     if let Some(file) = node.config.cluster.definitions.clone() {
         let wrong = |reason: String| NodeError::Definitions { file: file.clone(), reason };
         let text = tokio::fs::read_to_string(&file).await.map_err(|error| wrong(error.to_string()))?;
-        let imported = definitions::load(&**node as &dyn Cluster, text).await.map_err(wrong)?;
+        let imported = warren_definitions::load(&**node, text).await.map_err(|error| wrong(error.to_string()))?;
         tracing::info!(file = %file.display(), changes = imported.changes, "definitions are imported");
         for note in &imported.notes {
             tracing::info!("{}:{note}", file.display());

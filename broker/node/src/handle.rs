@@ -1,5 +1,4 @@
-//! The running node as its listeners see it: it answers connections ([`Broker`]) and operators
-//! ([`Cluster`]).
+//! The running node, and its implementations of the traits through which protocols and services use it.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -12,28 +11,27 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 use warren_amqp_server::connection::AmqpServer;
+use warren_backup::QueueStore;
 use warren_broker::backup::{self, Wanted};
 use warren_broker::clients::ConnectionReport;
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
-use warren_broker::local_publish::MessageLimits;
 use warren_broker::operations::Access;
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
-use warren_broker::shard::{ScheduledMessage, Shards};
+use warren_broker::shard::Shards;
 use warren_broker::tally::{ExchangeTallies, Tallies};
-use warren_broker::traces::Noted;
 use warren_catalog::{Command, Outcome, Refusal, State};
-use warren_config::{Config, Dialect, Network};
-use warren_http::{Answer, Certificate, Client, CloseReason, Cluster, Numbers};
+use warren_config::Config;
+use warren_http::{Certificate, Control};
 use warren_http_client::model::{NodeRow, Resources};
-use warren_links::{LinkKey, LinkPlan, Snapshot};
 use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_oauth::Tokens;
 use warren_replication::types::{NodeId, Process, QueueId, RemoteQueue};
-use warren_shard::step::{Local, QueueStatus};
+use warren_service::{BoxFuture, Client, CloseReason, Cluster, Connections, NodeStats};
+use warren_shard::step::Local;
 use warren_store::Database;
 
 /// A node that has had no lease for this many microseconds is out of touch with its cluster. The
@@ -77,7 +75,7 @@ pub(super) struct Node {
     pub(super) since: Instant,
     /// Whether the node is starting, serving or stopping.
     pub(super) stage: Mutex<Stage>,
-    /// See [`Cluster::awaits_peers`].
+    /// See [`Control::awaits_peers`].
     pub(super) awaits_peers: AtomicBool,
     /// Why the node's policy file is not in force, if it is not.
     pub(super) policy_file: watch::Receiver<Option<String>>,
@@ -205,7 +203,7 @@ impl Cluster for Node {
         &self.config.node.name
     }
 
-    fn cluster(&self) -> &str {
+    fn configured_name(&self) -> &str {
         &self.config.cluster.name
     }
 
@@ -231,24 +229,6 @@ impl Cluster for Node {
 
     fn is_stopping(&self) -> bool {
         *self.stage.lock() == Stage::Stopping
-    }
-
-    fn awaits_peers(&self) -> bool {
-        self.awaits_peers.load(Relaxed)
-    }
-
-    fn certificates(&self) -> Vec<Certificate> {
-        let Config { tls, http, .. } = &self.config;
-        let presented = [(SECURED, &tls.certificate), (HTTPS, &http.certificate)].into_iter();
-        let certificate = |(protocol, file): (&'static str, &Option<PathBuf>)| {
-            let address = self.listeners.iter().find(|(known, _)| *known == protocol)?.1;
-            let file = file.as_ref()?;
-            // If the certificate cannot be read, the log says so, and clients still get the previous
-            // one.
-            let ends = warren_tls::ends(file).ok()?;
-            Some(Certificate { protocol, address, file: file.display().to_string(), ends })
-        };
-        presented.filter_map(certificate).collect()
     }
 
     fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
@@ -284,35 +264,7 @@ impl Cluster for Node {
         views.into_iter().map(row).collect()
     }
 
-    fn forget(&self, node: NodeId, force: bool) -> Answer<'_, Result<(), ProposalError>> {
-        Box::pin(async move {
-            let forgotten = self.membership.forget(node, force).await;
-            forgotten.map_err(|error| match error {
-                ProposeError::Denied(why) => ProposalError::Refused(Refusal::Node(why)),
-                other => proposal_error(other, self.membership.waits_for()),
-            })
-        })
-    }
-
-    fn scheduled(&self, room: QueueId, after: (u64, u64), most: usize) -> Answer<'_, Option<Vec<ScheduledMessage>>> {
-        Box::pin(self.shards.scheduled(room, after, most))
-    }
-
-    fn read_out(&self, queues: Vec<QueueId>, hold: Duration) -> mpsc::Receiver<Result<Bytes, String>> {
-        let (to, octets) = mpsc::channel(READ_AHEAD);
-        let wanted = {
-            let state = self.membership.state();
-            let is_room = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
-            queues.into_iter().map(|queue| Wanted { queue, is_room: is_room(queue) }).collect::<Vec<_>>()
-        };
-        let database = Arc::clone(&self.database);
-        tokio::task::spawn_blocking(move || {
-            backup::read(&database, &wanted, hold, |octets| to.blocking_send(Ok(octets)).is_ok());
-        });
-        octets
-    }
-
-    fn catch_up(&self) -> Answer<'_, ()> {
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
         // A lease that was asked for later than now counts only when all that is agreed on by now is
         // applied here (§6.7).
         let until = clock::now().plus_micros(self.config.cluster.lease.micros());
@@ -323,95 +275,11 @@ impl Cluster for Node {
         })
     }
 
-    fn brought(&self, queue: QueueId, from: RemoteQueue) -> Answer<'_, Option<Vec<Range<u64>>>> {
-        Box::pin(self.shards.brought(queue, from))
-    }
-
-    fn shards(&self) -> Option<&Shards> {
-        Some(&self.shards)
-    }
-
-    fn statuses(&self) -> Answer<'_, Vec<QueueStatus>> {
-        Box::pin(self.shards.statuses())
-    }
-
-    fn status(&self, queue: QueueId) -> Answer<'_, Option<QueueStatus>> {
-        Box::pin(self.shards.status(queue))
-    }
-
-    fn clients(&self, is_wanted: &dyn Fn(&Client<'_>) -> bool) -> Answer<'_, Vec<ConnectionReport>> {
-        let Some(server) = self.server.get() else { return Box::pin(std::future::ready(Vec::new())) };
-        let client =
-            |name: &str, access: &Access| is_wanted(&Client { name, user: &access.user, vhost: &access.vhost });
-        Box::pin(server.registry.reports(&client))
-    }
-
-    fn connection(&self, number: u64) -> Option<(String, String)> {
-        let named = self.server.get()?.registry.named(number)?;
-        Some((named.name, named.user))
-    }
-
-    fn traces(&self, id: &[u8]) -> Vec<Noted> {
-        self.shards.traces().of(id)
-    }
-
-    fn close_clients(&self, reason: CloseReason<'_>) -> usize {
-        let close = |server: &Arc<AmqpServer>| server.registry.close_named(|name, access| reason(name, &access.user));
-        self.server.get().map_or(0, close)
-    }
-
-    fn dialect(&self) -> Dialect {
-        let by_age = if self.database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
-        self.config.http.dialect.unwrap_or(by_age)
-    }
-
-    fn has_public_metrics(&self) -> bool {
-        self.config.http.public_metrics
-    }
-
-    fn message_limits(&self) -> MessageLimits {
-        super::settings::message_limits(&self.config)
-    }
-
-    fn loopback_users(&self) -> &[String] {
-        &self.config.users.loopback_only
-    }
-
-    fn trusted_proxies(&self) -> &[Network] {
-        &self.config.http.trusted_proxies
-    }
-
-    fn links(&self) -> Vec<(Arc<LinkPlan>, Snapshot)> {
-        self.remote.all()
-    }
-
-    fn restart_link(&self, key: &LinkKey) -> bool {
-        self.remote.restart(key)
-    }
-
-    fn drills(&self) -> Option<PathBuf> {
-        let folder = self.config.http.drills.as_ref().filter(|_| self.config.http.listen.ip().is_loopback())?;
-        folder.canonicalize().ok()
-    }
-
-    fn linked(&self) -> Vec<NodeId> {
-        let links = self.links.get().map(Links::view).unwrap_or_default();
-        links.into_iter().filter(|link| link.up).map(|link| link.node).collect()
-    }
-
-    fn tell_figures(&self, figures: String) {
-        self.membership.set_figures(figures);
-    }
-
-    fn figures_elsewhere(&self) -> Answer<'_, Vec<(Process, String)>> {
-        Box::pin(self.membership.figures_elsewhere())
-    }
-
-    fn numbers(&self) -> Numbers {
+    fn stats(&self) -> NodeStats {
         let server = self.server.get();
-        Numbers {
+        NodeStats {
             connections: server.map_or(0, |server| server.registry.connections() as u64),
-            most_connections: server.map_or(0, |server| server.settings.max_connections as u64),
+            max_connections: server.map_or(0, |server| server.settings.max_connections as u64),
             channels: server.map_or(0, |server| server.registry.channels()),
             consumers: server.map_or(0, |server| server.registry.consumers()),
             tally: self.tallies.sum(),
@@ -422,5 +290,79 @@ impl Cluster for Node {
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),
         }
+    }
+}
+
+impl Control for Node {
+    fn awaits_peers(&self) -> bool {
+        self.awaits_peers.load(Relaxed)
+    }
+
+    fn certificates(&self) -> Vec<Certificate> {
+        let Config { tls, http, .. } = &self.config;
+        let presented = [(SECURED, &tls.certificate), (HTTPS, &http.certificate)].into_iter();
+        let certificate = |(protocol, file): (&'static str, &Option<PathBuf>)| {
+            let address = self.listeners.iter().find(|(known, _)| *known == protocol)?.1;
+            let file = file.as_ref()?;
+            // If the certificate cannot be read, the log says so, and clients still get the previous
+            // one.
+            let ends = warren_tls::ends(file).ok()?;
+            Some(Certificate { protocol, address, file: file.display().to_string(), ends })
+        };
+        presented.filter_map(certificate).collect()
+    }
+
+    fn forget(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<(), ProposalError>> {
+        Box::pin(async move {
+            let forgotten = self.membership.forget(node, force).await;
+            forgotten.map_err(|error| match error {
+                ProposeError::Denied(why) => ProposalError::Refused(Refusal::Node(why)),
+                other => proposal_error(other, self.membership.waits_for()),
+            })
+        })
+    }
+
+    fn linked(&self) -> Vec<NodeId> {
+        let links = self.links.get().map(Links::view).unwrap_or_default();
+        links.into_iter().filter(|link| link.up).map(|link| link.node).collect()
+    }
+}
+
+impl QueueStore for Node {
+    fn read(&self, queues: Vec<QueueId>, hold: Duration) -> mpsc::Receiver<Bytes> {
+        let (to, chunks) = mpsc::channel(READ_AHEAD);
+        let wanted = {
+            let state = self.membership.state();
+            let is_room = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
+            queues.into_iter().map(|queue| Wanted { queue, is_room: is_room(queue) }).collect::<Vec<_>>()
+        };
+        let database = Arc::clone(&self.database);
+        tokio::task::spawn_blocking(move || {
+            backup::read(&database, &wanted, hold, |chunks| to.blocking_send(chunks).is_ok());
+        });
+        chunks
+    }
+
+    fn restored(&self, queue: QueueId, from: RemoteQueue) -> BoxFuture<'_, Option<Vec<Range<u64>>>> {
+        Box::pin(self.shards.brought(queue, from))
+    }
+}
+
+impl Connections for Node {
+    fn reports(&self, is_wanted: &dyn Fn(&Client<'_>) -> bool) -> BoxFuture<'_, Vec<ConnectionReport>> {
+        let Some(server) = self.server.get() else { return Box::pin(std::future::ready(Vec::new())) };
+        let client =
+            |name: &str, access: &Access| is_wanted(&Client { name, user: &access.user, vhost: &access.vhost });
+        Box::pin(server.registry.reports(&client))
+    }
+
+    fn identify(&self, number: u64) -> Option<(String, String)> {
+        let named = self.server.get()?.registry.named(number)?;
+        Some((named.name, named.user))
+    }
+
+    fn close(&self, reason: CloseReason<'_>) -> usize {
+        let close = |server: &Arc<AmqpServer>| server.registry.close_named(|name, access| reason(name, &access.user));
+        self.server.get().map_or(0, close)
     }
 }

@@ -3,7 +3,7 @@
 //! - `events.rs` passes on changes of the catalog, gossip, leases and connections to routes and
 //!   shards
 //! - `catalog_requests.rs` passes on shards' requests to the catalog
-//! - `handle.rs` is the node as connections and operators see it
+//! - `handle.rs` is the node as protocols and services see it; `services.rs` starts the services
 //! - `clients.rs` reports on this node's clients to the others, and disconnects those that have
 //!   to go
 //! - `opening.rs` opens the data folder; `settings.rs` turns the configuration into the parts'
@@ -25,7 +25,9 @@ mod log;
 mod opening;
 mod readiness;
 mod rules;
+mod services;
 mod settings;
+mod tasks;
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,8 +53,6 @@ use warren_broker::shard::{Shards, ShardsConfig, StartError};
 use warren_broker::transfer;
 use warren_catalog::Led;
 use warren_config::{Config, HttpConfig};
-use warren_http::policy;
-use warren_http::{Cluster, Management};
 use warren_http_client::model::Resources;
 use warren_membership::{Membership, MembershipError};
 use warren_replication::types::Moment;
@@ -64,6 +64,7 @@ use catalog_requests::Proposals;
 use events::{CatalogEvents, PeerEvents};
 use handle::{Node, Stage};
 pub use log::{LogLines, LogTap};
+use tasks::Tasks;
 
 /// How long clients may take to close their connections when the node stops.
 const CLOSE_CLIENTS: Duration = Duration::from_secs(5);
@@ -209,7 +210,8 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let tasks = Tasks::default();
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
-    let management = Management::new(Arc::clone(&node) as Arc<dyn Cluster>, trust.clone());
+    let api =
+        warren_http::Server::new(services::start(&node, &tasks), settings::http(config, &database), trust.clone());
     if let Some(https) = https.clone() {
         tasks.spawn(async move { https.server.follow().await });
     }
@@ -217,7 +219,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         tasks.spawn(async move { tokens.follow().await });
     }
     tasks.spawn(readiness::watch(Arc::clone(&node)));
-    tasks.until_failure(management.clone().serve(http, metrics, shares.http, https));
+    tasks.until_failure(api.clone().serve(http, metrics, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
     let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_tallies());
@@ -233,7 +235,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         link_config,
         Arc::new(PeerEvents::new(shards.clone(), membership.clone(), Arc::clone(&node.direct))),
     );
-    let peer_server = tokio::spawn(links.clone().serve(peer, management.for_nodes()));
+    let peer_server = tokio::spawn(links.clone().serve(peer, api.for_nodes()));
     links.dial(membership.peers());
     // This is the only place that sets it.
     let _ = node.links.set(links.clone());
@@ -262,9 +264,8 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         measured,
     ));
     if let Some(file) = config.policy.file.clone() {
-        let memory = policy::memory(&config.node.data);
         let mut looked = node.policy_file.clone();
-        tasks.until_failure(policy::watch(Arc::clone(&node) as Arc<dyn Cluster>, file, memory, out_of_force));
+        tasks.until_failure(warren_policy_file::watch(node.clone(), file, config.node.data.clone(), out_of_force));
         // The first client should find its policies in force. If applying them has to wait for
         // the catalog, clients are let in all the same.
         let _ = tokio::time::timeout(POLICIES, looked.changed()).await;
@@ -368,22 +369,4 @@ async fn metrics(config: &HttpConfig) -> Result<Option<TcpListener>, NodeError> 
         return Ok(None);
     }
     Ok(TcpListener::bind(SocketAddr::new(config.listen.ip(), USUAL[1])).await.ok())
-}
-
-/// Tasks that end with the node.
-#[derive(Default)]
-struct Tasks(Mutex<tokio::task::JoinSet<()>>);
-
-impl Tasks {
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.lock().spawn(task);
-    }
-
-    fn until_failure(&self, task: impl Future<Output = io::Result<()>> + Send + 'static) {
-        self.spawn(async move {
-            if let Err(error) = task.await {
-                error!(%error, "a node task failed");
-            }
-        });
-    }
 }

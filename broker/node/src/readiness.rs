@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use warren_http::Cluster;
 use warren_membership::Discovery;
+use warren_service::Cluster;
 
 use super::handle::{Node, Stage};
 

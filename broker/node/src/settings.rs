@@ -189,6 +189,21 @@ async fn resolve(option: &'static str, address: &str) -> Result<SocketAddr, Node
     found.next().ok_or_else(|| failed(io::Error::new(io::ErrorKind::NotFound, "no such host")))
 }
 
+/// The settings of the HTTP API.
+pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren_http::Settings {
+    use warren_config::Dialect;
+    let http = &config.http;
+    let by_age = if database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
+    warren_http::Settings {
+        dialect: http.dialect.unwrap_or(by_age),
+        public_metrics: http.public_metrics,
+        message_limits: message_limits(config),
+        loopback_users: config.users.loopback_only.clone(),
+        trusted_proxies: http.trusted_proxies.clone(),
+        drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use warren_catalog::policies::Policies;
 use warren_config::Period;
 use warren_drill::{Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Spread, page};
-use warren_http::policy;
 use warren_http_client::model::DrillRow;
 use warren_load::STAMP_SIZE;
 use warren_local_cluster::Interrupts;
 use warren_policy::QueueType;
+use warren_policy_file as policy;
 
 use super::{CliError, output};
 

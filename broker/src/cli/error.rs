@@ -19,7 +19,7 @@ pub enum CliError {
     Source(#[from] SourceError),
     /// The policy file is wrong.
     #[error("the policy file is not valid:\n{0}")]
-    Policy(#[from] warren_http::policy::PolicyFileError),
+    Policy(#[from] warren_policy_file::PolicyFileError),
     /// The node refused the request, or did not answer.
     #[error(transparent)]
     Client(#[from] ClientError),

@@ -8,11 +8,11 @@ use clap::Subcommand;
 use serde::Serialize;
 use warren_catalog::policies::Policies;
 use warren_config::{Period, read_text};
-use warren_http::policy::{self, PolicyFile, PolicyFileError};
 use warren_http_client::model::{
     Change, ClusterView, Explanation, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText, QueueRow,
 };
 use warren_policy::QueueType;
+use warren_policy_file::{self as policy, PolicyFile, PolicyFileError};
 use warren_replication::plural;
 
 use super::client::{Client, Target};

@@ -15,7 +15,7 @@ pub fn policy_file(definitions: &Definitions, problems: &mut Problems) -> String
     let mut text = String::new();
     for policy in &definitions.policies {
         let table = table(policy);
-        match warren_http::policy::parse(Path::new("policy"), table.clone()) {
+        match warren_policy_file::parse(Path::new("policy"), table.clone()) {
             Ok(file) => {
                 file.notes.iter().for_each(|note| text.push_str(&format!("# {note}\n")));
                 text.push_str(&table);
@@ -78,7 +78,7 @@ mod tests {
         ]}));
         let mut problems = Problems::default();
         let text = policy_file(&definitions.unwrap(), &mut problems);
-        let policies = warren_http::policy::parse(Path::new("p"), text).unwrap().policies;
+        let policies = warren_policy_file::parse(Path::new("p"), text).unwrap().policies;
         assert_eq!(policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>(), ["all", "two", "named"]);
         assert_eq!(policies[0].pattern, "^a\\.\"");
         assert_eq!(problems.all().len(), 1, "{problems:?}");

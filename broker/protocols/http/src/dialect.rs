@@ -10,8 +10,9 @@ use axum::response::{IntoResponse, Response};
 use warren_config::Dialect;
 use warren_http_client::model::WARREN_JSON;
 
-use super::fields::Query;
-use super::{Api, ApiError};
+use crate::error::ApiError;
+use crate::request::Query;
+use crate::state::Api;
 
 /// The methods and the paths below `/api/` that 0.1.0 had. `*` stands for a name.
 const ROUTES: [(&str, &str); 30] = [
@@ -49,7 +50,7 @@ const ROUTES: [(&str, &str); 30] = [
 
 /// Marks a request that is answered as 0.1.0 did.
 #[derive(Clone, Copy)]
-pub(super) struct FirstDialect;
+pub(crate) struct FirstDialect;
 
 fn says(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
@@ -57,14 +58,14 @@ fn says(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
 }
 
 /// Whether the client asks for responses in Warren's own form.
-pub(super) fn wants_warrens(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_warrens(headers: &HeaderMap) -> bool {
     says(headers, header::ACCEPT, WARREN_JSON)
 }
 
 /// Whether the client expects an object where RabbitMQ has a list. The commands of 0.1.0 and scripts
 /// with Python's own HTTP client do in either dialect. No tool for RabbitMQ that requests these lists
 /// has their user agents.
-pub(super) fn wants_objects(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_objects(headers: &HeaderMap) -> bool {
     let is_of_then = ["ureq/", "python-urllib/"].iter().any(|name| says(headers, header::USER_AGENT, name));
     wants_warrens(headers) || is_of_then && !says(headers, header::ACCEPT, "application/json")
 }
@@ -75,7 +76,7 @@ fn route(request: &Request) -> Option<&'static str> {
     let is_later = wants_warrens(headers)
         || !says(headers, header::AUTHORIZATION, "basic ")
         || says(headers, header::USER_AGENT, "rabbit")
-        || ["columns", "page", "sort"].iter().any(|name| query.said(name).is_some());
+        || ["columns", "page", "sort"].iter().any(|name| query.raw(name).is_some());
     let path = request.uri().path().strip_prefix("/api/").filter(|_| !is_later)?;
     let fits = |(methods, route): &(&str, &str)| {
         methods.split(' ').any(|method| request.method() == method)
@@ -86,8 +87,8 @@ fn route(request: &Request) -> Option<&'static str> {
 }
 
 /// Answers as 0.1.0 did, on a node of that dialect.
-pub(super) async fn translate(Shared(api): Shared<Api>, mut request: Request, next: Next) -> Response {
-    let route = if api.cluster.dialect() == Dialect::First { route(&request) } else { None };
+pub(crate) async fn translate(Shared(api): Shared<Api>, mut request: Request, next: Next) -> Response {
+    let route = if api.settings.dialect == Dialect::First { route(&request) } else { None };
     let Some(route) = route else { return next.run(request).await };
     let method = request.method().clone();
     request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static(WARREN_JSON));

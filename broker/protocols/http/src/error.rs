@@ -10,11 +10,16 @@ use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 
+use warren_backup::BackupError;
+use warren_definitions::policies::ChangeError;
+use warren_definitions::{ImportError, InputError};
 use warren_http_client::model::ErrorBody;
+use warren_service::NotServing;
+use warren_standby::StandbyError;
 
 /// Why a request was refused or failed.
 #[derive(Clone, Debug)]
-pub(super) struct ApiError {
+pub(crate) struct ApiError {
     status: StatusCode,
     error: &'static str,
     reason: String,
@@ -27,65 +32,75 @@ pub(super) struct ApiError {
 }
 
 impl ApiError {
-    pub(super) fn new(status: StatusCode, error: &'static str, reason: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, error: &'static str, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self { status, error, detail: explain(&reason), reason, wants_login: false, retry_after: None }
     }
 
-    pub(super) fn bad_request(reason: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(reason: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", reason)
     }
 
     /// Something that the request needs does not exist.
-    pub(super) fn not_found(reason: impl Into<String>) -> Self {
+    pub(crate) fn not_found(reason: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", reason)
     }
 
     /// The object that the request is about does not exist.
-    pub(super) fn missing(reason: impl Into<String>) -> Self {
+    pub(crate) fn missing(reason: impl Into<String>) -> Self {
         // Tools for RabbitMQ compare this reason.
         Self::new(StatusCode::NOT_FOUND, "Object Not Found", "Not Found").detailed(reason)
     }
 
     /// The request cannot be served at the moment.
-    pub(super) fn unavailable(reason: impl Into<String>) -> Self {
+    pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
     }
 
+    /// The request conflicts with the state of the cluster.
+    pub(crate) fn conflict(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "refused", reason)
+    }
+
     /// The client is not authenticated.
-    pub(super) fn login(reason: impl Into<String>) -> Self {
+    pub(crate) fn login(reason: impl Into<String>) -> Self {
         let error = Self::new(StatusCode::UNAUTHORIZED, "not_authorized", reason);
         Self { wants_login: true, ..error }
     }
 
     /// The client has asked too often.
-    pub(super) fn too_many(reason: impl Into<String>, wait: Duration) -> Self {
+    pub(crate) fn too_many(reason: impl Into<String>, wait: Duration) -> Self {
         let error = Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many", reason);
         Self { retry_after: Some(wait), ..error }
     }
 
     /// Adds an explanation that says more than RabbitMQ's reason.
-    pub(super) fn detailed(self, detail: impl Into<String>) -> Self {
+    pub(crate) fn detailed(self, detail: impl Into<String>) -> Self {
         Self { detail: Some(detail.into()), ..self }
     }
 
-    pub(super) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         self.detail.as_ref().unwrap_or(&self.reason)
     }
 
-    pub(super) fn rabbitmq_reason(&self) -> &str {
+    pub(crate) fn rabbitmq_reason(&self) -> &str {
         &self.reason
     }
 
     /// Whether this is RabbitMQ's bad request for a user or virtual host that does not exist.
-    pub(super) fn is_of_unknown_name(&self) -> bool {
+    pub(crate) fn is_of_unknown_name(&self) -> bool {
         self.reason.ends_with("_not_found") || self.reason.starts_with("no_such_user")
     }
 
     /// The response with another status and word, and with the best reason.
-    pub(super) fn reworded(self, status: StatusCode, error: &'static str) -> Response {
+    pub(crate) fn reworded(self, status: StatusCode, error: &'static str) -> Response {
         Self { status, error, reason: self.reason().to_owned(), detail: None, ..self }.into_response()
     }
+}
+
+/// The error for an authenticated user who may not do something.
+pub(crate) fn refusal(reason: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, "not_authorised", reason)
 }
 
 /// Puts into words those of RabbitMQ's reasons that are Erlang atoms.
@@ -94,7 +109,6 @@ fn explain(reason: &str) -> Option<String> {
     Some(match atom {
         "vhost_not_found" => "the virtual host does not exist".to_owned(),
         "vhost_or_user_not_found" => "the virtual host or the user does not exist".to_owned(),
-        "no_such_vhost" => format!("virtual host '{subject}' does not exist"),
         "no_such_user" => format!("user '{subject}' does not exist"),
         "not_json" | "failed_to_parse_json" => format!("invalid JSON: {subject}"),
         "payload_not_string" => "`payload` must be a string".to_owned(),
@@ -122,17 +136,15 @@ impl IntoResponse for ApiError {
 }
 
 impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        let reason = refusal.to_string();
-        match refusal {
+    fn from(error: Refusal) -> Self {
+        let reason = error.to_string();
+        match error {
             Refusal::NotFound(_)
             | Refusal::UnknownParameter(_)
             | Refusal::UnknownUser(_)
             | Refusal::UnknownVhost(_) => Self::not_found(reason),
-            Refusal::Reserved(_) | Refusal::DefaultExchange | Refusal::SystemExchange(_) => {
-                super::access::refusal("Access refused.")
-            }
-            Refusal::Stale(_) | Refusal::Node(_) => Self::new(StatusCode::CONFLICT, "refused", reason),
+            Refusal::Reserved(_) | Refusal::DefaultExchange | Refusal::SystemExchange(_) => refusal("Access refused."),
+            Refusal::Stale(_) | Refusal::Node(_) => Self::conflict(reason),
             _ => Self::bad_request(reason),
         }
     }
@@ -157,8 +169,83 @@ impl From<OperationError> for ApiError {
     fn from(error: OperationError) -> Self {
         match error {
             OperationError::Refused(refusal) => refusal.into(),
-            OperationError::AccessRefused(text) => super::access::refusal("Access refused.").detailed(text),
+            OperationError::AccessRefused(text) => refusal("Access refused.").detailed(text),
             other => Self::bad_request(other.to_string()),
+        }
+    }
+}
+
+impl From<NotServing> for ApiError {
+    fn from(error: NotServing) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
+
+impl From<InputError> for ApiError {
+    fn from(error: InputError) -> Self {
+        match error.rabbitmq_reason() {
+            Some(reason) => Self::bad_request(reason).detailed(error.to_string()),
+            None => Self::bad_request(error.to_string()),
+        }
+    }
+}
+
+impl From<ImportError> for ApiError {
+    fn from(error: ImportError) -> Self {
+        match error {
+            ImportError::NotJson(cause) => Self::bad_request(format!("failed_to_parse_json: {cause}")),
+            ImportError::Invalid(_) => Self::bad_request(error.to_string()),
+            ImportError::Proposal(error) => error.into(),
+        }
+    }
+}
+
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::Input(error) => error.into(),
+            ChangeError::Unsupported(_) => Self::bad_request(error.to_string()),
+            ChangeError::Contention => Self::conflict(error.to_string()),
+            ChangeError::Proposal(error) => error.into(),
+        }
+    }
+}
+
+impl From<BackupError> for ApiError {
+    fn from(error: BackupError) -> Self {
+        use BackupError as E;
+        let reason = error.to_string();
+        match error {
+            E::UnknownVhost(_) | E::UnknownQueue { .. } => Self::missing(reason),
+            E::Corrupt(_) | E::NotAMessage | E::Truncated => Self::bad_request(reason),
+            E::NoMajority
+            | E::Node(..)
+            | E::TooSlow
+            | E::Plan(_)
+            | E::NoLeader(_)
+            | E::LeaderChanging(_)
+            | E::LeaderUnreachable(..)
+            | E::Blocked(_) => Self::unavailable(reason),
+        }
+    }
+}
+
+impl From<StandbyError> for ApiError {
+    fn from(error: StandbyError) -> Self {
+        use StandbyError as E;
+        let reason = error.to_string();
+        match error {
+            E::Proposal(error) => error.into(),
+            E::CredentialsInAddress | E::TooManyQueues(_) | E::Decode | E::EncodeRole(_) => Self::bad_request(reason),
+            // The other site tries its next node after this status.
+            E::NotServing(_)
+            | E::NoLease
+            | E::Timeout
+            | E::Encode(_)
+            | E::Thread(_)
+            | E::RequestLost(_)
+            | E::Interrupted(_) => Self::unavailable(reason),
+            _ => Self::conflict(reason),
         }
     }
 }

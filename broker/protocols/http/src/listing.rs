@@ -10,26 +10,27 @@ use axum::response::{IntoResponse, Response};
 use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use warren_definitions::fields::{Field, Kind, optional};
 
-use super::fields::{Field, Kind, Query, may};
-use super::{Api, ApiError};
+use crate::error::ApiError;
+use crate::request::Query;
 
 /// Query parameters of every list.
-pub(super) const LIST: &[Field] = &[
-    may("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
-    may("sort", Kind::Text, "the field to sort by"),
-    may("sort_reverse", Kind::Flag, "sort in descending order"),
+pub(crate) const LIST: &[Field] = &[
+    optional("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
+    optional("sort", Kind::Text, "the field to sort by"),
+    optional("sort_reverse", Kind::Flag, "sort in descending order"),
 ];
 
 /// Query parameters of lists with pages.
-pub(super) const PAGES: &[Field] = &[
-    may("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
-    may("sort", Kind::Text, "the field to sort by"),
-    may("sort_reverse", Kind::Flag, "sort in descending order"),
-    may("page", Kind::Number, "the page number, from 1; default: no pagination"),
-    may("page_size", Kind::Number, "rows per page, up to 500; default: 100"),
-    may("name", Kind::Text, "with page: a substring of the name"),
-    may("use_regex", Kind::Flag, "with page: treat name as a regular expression"),
+pub(crate) const PAGES: &[Field] = &[
+    optional("columns", Kind::Text, "comma-separated fields to return; dots select nested fields"),
+    optional("sort", Kind::Text, "the field to sort by"),
+    optional("sort_reverse", Kind::Flag, "sort in descending order"),
+    optional("page", Kind::Number, "the page number, from 1; default: no pagination"),
+    optional("page_size", Kind::Number, "rows per page, up to 500; default: 100"),
+    optional("name", Kind::Text, "with page: a substring of the name"),
+    optional("use_regex", Kind::Flag, "with page: treat name as a regular expression"),
 ];
 
 /// The largest page size.
@@ -38,19 +39,19 @@ const USUAL: u64 = 100;
 
 /// How a request wants its list.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     columns: Vec<Vec<String>>,
     /// The field to sort by.
-    pub(super) sort: Option<String>,
+    pub(crate) sort: Option<String>,
     /// Whether the order is reversed.
-    pub(super) reverse: bool,
+    pub(crate) reverse: bool,
     /// The requested page; `None` for the whole list.
-    pub(super) page: Option<Page>,
+    pub(crate) page: Option<Page>,
 }
 
 /// A request for one page of a list.
 #[derive(Clone, Debug)]
-pub(super) struct Page {
+pub(crate) struct Page {
     number: u64,
     size: u64,
     name: Option<Regex>,
@@ -58,7 +59,7 @@ pub(super) struct Page {
 
 /// What one node contributes to a list whose rows are spread over all nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Part {
+pub(crate) struct Part {
     /// The number of its rows.
     total: usize,
     /// The number of those that match the page's filter.
@@ -69,30 +70,30 @@ pub(super) struct Part {
 
 impl Part {
     /// Its rows without their order.
-    pub(super) fn rows(self) -> impl Iterator<Item = Value> {
+    pub(crate) fn rows(self) -> impl Iterator<Item = Value> {
         self.rows.into_iter().map(|(_, row)| row)
     }
 }
 
 /// Which rows of a sorted list are on a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     /// The first row.
-    pub(super) from: usize,
+    pub(crate) from: usize,
     /// The row after the last.
-    pub(super) to: usize,
+    pub(crate) to: usize,
 }
 
-impl FromRequestParts<Api> for Listing {
+impl<S: Sync> FromRequestParts<S> for Listing {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         Self::of(&Query::parse(parts.uri.query()))
     }
 }
 
 impl Listing {
-    pub(super) fn of(query: &Query) -> Result<Self, ApiError> {
+    pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         let columns = query.text("columns").unwrap_or_default();
         let path = |column: &str| column.trim().split('.').map(str::to_owned).collect();
         Ok(Self {
@@ -104,7 +105,7 @@ impl Listing {
     }
 
     /// Writes the query that asks another node for its part of the same list.
-    pub(super) fn write_query(&self, query: &mut form_urlencoded::Serializer<'_, String>) {
+    pub(crate) fn write_query(&self, query: &mut form_urlencoded::Serializer<'_, String>) {
         let columns: Vec<String> = self.columns.iter().map(|path| path.join(".")).collect();
         query.append_pair("columns", &columns.join(","));
         query.append_pair("sort", self.sort.as_deref().unwrap_or_default());
@@ -118,12 +119,12 @@ impl Listing {
     }
 
     /// Filters, sorts and pages these rows.
-    pub(super) fn answer(&self, rows: Vec<Value>) -> Result<Response, ApiError> {
+    pub(crate) fn answer(&self, rows: Vec<Value>) -> Result<Response, ApiError> {
         self.merge([self.part(rows)])
     }
 
     /// What a node that has these rows contributes to the list.
-    pub(super) fn part(&self, mut rows: Vec<Value>) -> Part {
+    pub(crate) fn part(&self, mut rows: Vec<Value>) -> Part {
         let total = rows.len();
         if let Some(page) = &self.page {
             rows.retain(|row| page.has(row));
@@ -141,7 +142,7 @@ impl Listing {
     }
 
     /// The list of which several nodes have a part each.
-    pub(super) fn merge(&self, parts: impl IntoIterator<Item = Part>) -> Result<Response, ApiError> {
+    pub(crate) fn merge(&self, parts: impl IntoIterator<Item = Part>) -> Result<Response, ApiError> {
         let mut whole = Part::default();
         for part in parts {
             whole.total += part.total;
@@ -158,7 +159,7 @@ impl Listing {
     }
 
     /// The response with the whole list.
-    pub(super) fn whole(&self, rows: impl IntoIterator<Item = Value>) -> Response {
+    pub(crate) fn whole(&self, rows: impl IntoIterator<Item = Value>) -> Response {
         // Row by row, because a long list takes less memory as text than as values.
         let mut text = b"[".to_vec();
         for (nth, row) in rows.into_iter().enumerate() {
@@ -172,14 +173,14 @@ impl Listing {
     }
 
     /// Appends one row to a text.
-    pub(super) fn write(&self, text: &mut Vec<u8>, row: Value) {
+    pub(crate) fn write(&self, text: &mut Vec<u8>, row: Value) {
         // Writing JSON to memory does not fail.
         let _ = serde_json::to_writer(text, &self.cut(row));
     }
 
     /// The response with one page. `filtered` is the number of rows that match the filter, `total`
     /// that of all rows.
-    pub(super) fn paged(&self, page: &Page, total: usize, filtered: usize, rows: Vec<Value>) -> Response {
+    pub(crate) fn paged(&self, page: &Page, total: usize, filtered: usize, rows: Vec<Value>) -> Response {
         let pages = (filtered as u64).div_ceil(page.size);
         let items: Vec<Value> = rows.into_iter().map(|row| self.cut(row)).collect();
         let answer = json!({
@@ -190,7 +191,7 @@ impl Listing {
     }
 
     /// The response with one object, reduced to the requested columns.
-    pub(super) fn one(&self, row: Value) -> Response {
+    pub(crate) fn one(&self, row: Value) -> Response {
         document(self.cut(row).to_string().into_bytes())
     }
 
@@ -239,12 +240,12 @@ impl Page {
     }
 
     /// Whether the page's filter matches this name.
-    pub(super) fn is_for(&self, name: &str) -> bool {
+    pub(crate) fn is_for(&self, name: &str) -> bool {
         self.name.as_ref().is_none_or(|looked_for| looked_for.is_match(name))
     }
 
     /// The rows on this page, if the list has `rows` rows.
-    pub(super) fn extent(&self, rows: usize) -> Result<Extent, ApiError> {
+    pub(crate) fn extent(&self, rows: usize) -> Result<Extent, ApiError> {
         let from = (self.number - 1).saturating_mul(self.size);
         if self.number > 1 && from >= rows as u64 {
             let reason = format!("Page out of range, page: {} page size: {}, len: {rows}", self.number, self.size);
@@ -256,7 +257,7 @@ impl Page {
 }
 
 /// A response with a JSON text.
-pub(super) fn document(text: impl Into<axum::body::Bytes>) -> Response {
+pub(crate) fn document(text: impl Into<axum::body::Bytes>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
 }
 

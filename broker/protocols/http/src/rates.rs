@@ -1,5 +1,5 @@
 //! Rates of counters and gauges that are requested again and again, computed from their values at an
-//! earlier request. What nobody requests is forgotten.
+//! earlier request. Entries that are not requested expire.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,30 +8,30 @@ use parking_lot::Mutex;
 
 /// The shortest time over which a rate is measured.
 const PERIOD: Duration = Duration::from_secs(5);
-/// What was not requested for this long is forgotten: its rate is 0 at first.
-const FORGOTTEN: Duration = Duration::from_secs(60);
+/// An entry expires after this long without a request, and its next rate is 0.
+const EXPIRY: Duration = Duration::from_secs(60);
 
 /// Earlier values of counters and gauges.
 #[derive(Debug, Default)]
-pub(super) struct Rates(Mutex<Looked>);
+pub(crate) struct Rates(Mutex<History>);
 
 #[derive(Debug, Default)]
-struct Looked {
+struct History {
     /// By the name of the object that they belong to.
-    by_name: BTreeMap<String, Looks>,
+    by_name: BTreeMap<String, Readings>,
     /// When values that nobody requests were last removed.
     swept: Option<Instant>,
 }
 
 /// The last recorded values, and those before.
 #[derive(Debug, Default)]
-struct Looks {
-    before: Option<Look>,
-    last: Option<Look>,
+struct Readings {
+    before: Option<Reading>,
+    last: Option<Reading>,
 }
 
 #[derive(Clone, Debug)]
-struct Look {
+struct Reading {
     at: Instant,
     counts: Vec<u64>,
 }
@@ -39,32 +39,32 @@ struct Look {
 impl Rates {
     /// The recent rate per second of each of these counters; 0 at the first request. A counter falls
     /// only if a node restarts or does not answer, which is no rate.
-    pub(super) fn of(&self, name: &str, counts: &[u64], now: Instant) -> Vec<f64> {
+    pub(crate) fn of(&self, name: &str, counts: &[u64], now: Instant) -> Vec<f64> {
         self.of_gauges(name, counts, now).into_iter().map(|rate| rate.max(0.0)).collect()
     }
 
     /// The same of numbers that rise and fall, such as queue lengths: the rate of one that falls is
     /// negative.
-    pub(super) fn of_gauges(&self, name: &str, counts: &[u64], now: Instant) -> Vec<f64> {
-        let Looked { by_name, swept } = &mut *self.0.lock();
-        if swept.is_none_or(|swept| now.duration_since(swept) >= FORGOTTEN) {
-            let is_recent = |last: &Look| now.duration_since(last.at) < FORGOTTEN;
-            by_name.retain(|_, looks| looks.last.as_ref().is_some_and(is_recent));
+    pub(crate) fn of_gauges(&self, name: &str, counts: &[u64], now: Instant) -> Vec<f64> {
+        let History { by_name, swept } = &mut *self.0.lock();
+        if swept.is_none_or(|swept| now.duration_since(swept) >= EXPIRY) {
+            let is_recent = |last: &Reading| now.duration_since(last.at) < EXPIRY;
+            by_name.retain(|_, readings| readings.last.as_ref().is_some_and(is_recent));
             *swept = Some(now);
         }
-        let Looks { before, last } = by_name.entry(name.to_owned()).or_default();
+        let Readings { before, last } = by_name.entry(name.to_owned()).or_default();
         if last.as_ref().is_none_or(|last| now.duration_since(last.at) >= PERIOD) {
-            *before = last.replace(Look { at: now, counts: counts.to_vec() });
+            *before = last.replace(Reading { at: now, counts: counts.to_vec() });
         }
-        let is_fresh = |before: &&Look| now.duration_since(before.at) < FORGOTTEN && now > before.at;
+        let is_fresh = |before: &&Reading| now.duration_since(before.at) < EXPIRY && now > before.at;
         let Some(before) = before.as_ref().filter(is_fresh) else { return vec![0.0; counts.len()] };
         let seconds = now.duration_since(before.at).as_secs_f64();
         counts.iter().zip(&before.counts).map(|(now, before)| (*now as f64 - *before as f64) / seconds).collect()
     }
 
     /// Forgets everything.
-    pub(super) fn clear(&self) {
-        *self.0.lock() = Looked::default();
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = History::default();
     }
 }
 
@@ -73,13 +73,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_a_rate_from_the_second_look_on() {
+    fn there_is_a_rate_from_the_second_reading_on() {
         let (rates, start) = (Rates::default(), Instant::now());
-        let look = |seconds: u64, count: u64| rates.of("a", &[count, 0], start + Duration::from_secs(seconds));
-        assert_eq!(look(0, 100), [0.0, 0.0]);
-        assert_eq!(look(5, 200), [20.0, 0.0]);
-        assert_eq!(look(8, 300), [25.0, 0.0]);
-        assert_eq!(look(100, 1_000), [0.0, 0.0]);
+        let read = |seconds: u64, count: u64| rates.of("a", &[count, 0], start + Duration::from_secs(seconds));
+        assert_eq!(read(0, 100), [0.0, 0.0]);
+        assert_eq!(read(5, 200), [20.0, 0.0]);
+        assert_eq!(read(8, 300), [25.0, 0.0]);
+        assert_eq!(read(100, 1_000), [0.0, 0.0]);
         // Counters that are not requested any more are removed.
         rates.of("b", &[1], start + Duration::from_secs(200));
         assert_eq!(rates.0.lock().by_name.keys().collect::<Vec<_>>(), ["b"]);

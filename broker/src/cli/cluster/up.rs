@@ -47,7 +47,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     // A node only logs an invalid policy file, and would run without the policies.
     if let Some(file) = &args.policy {
-        warren_http::policy::read(file)?;
+        warren_policy_file::read(file)?;
     }
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
     let layout = Layout::open_or_create(

@@ -1,0 +1,36 @@
+//! Creates the services behind the HTTP API.
+
+use std::sync::Arc;
+
+use warren_backup::Backups;
+use warren_http::Services;
+use warren_metrics::Metrics;
+use warren_standby::Standby;
+
+use crate::handle::Node;
+use crate::tasks::Tasks;
+
+/// Creates the services, and starts their background work in `tasks`.
+pub(super) fn start(node: &Arc<Node>, tasks: &Tasks) -> Services {
+    let shards = Arc::new(node.shards.clone());
+    let metrics = Arc::new(Metrics::new(node.clone(), shards.clone(), node.clone()));
+    let standby = Standby::new(node.clone(), shards.clone(), node.clone());
+    tasks.spawn({
+        let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
+        async move { metrics.run(&membership).await }
+    });
+    tasks.spawn({
+        let standby = standby.clone();
+        async move { standby.run().await }
+    });
+    Services {
+        cluster: node.clone(),
+        control: node.clone(),
+        queues: shards,
+        connections: node.clone(),
+        links: Arc::clone(&node.remote),
+        metrics,
+        backups: Backups::new(node.clone(), node.clone()),
+        standby,
+    }
+}

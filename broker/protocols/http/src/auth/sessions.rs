@@ -1,0 +1,262 @@
+//! Sessions of the management page. `POST /api/login` gives it a cookie that every node of the
+//! cluster accepts, and `DELETE /api/login` ends the session at all of them.
+//!
+//! The cookie holds the user's name and two times, signed with a secret from the catalog and the
+//! hash of the user's password. So nodes keep nothing for a session, sessions work while too few
+//! nodes are up to change the catalog, and a new password ends them. The catalog only remembers
+//! sessions that were ended before their time.
+//!
+//! The cookie counts only in requests with the header [`PAGE`], which pages of other sites cannot
+//! send. Everybody else logs in with HTTP basic authentication.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
+use ring::rand::SystemRandom;
+use warren_catalog::{Command, ParameterKey, State};
+use warren_definitions::policies::COMPONENT;
+
+use crate::error::ApiError;
+use crate::listener;
+use crate::state::Api;
+
+/// The header of the page's requests.
+const PAGE: &str = "x-warren-page";
+
+/// The authentication scheme by which a node passes a session on to others. The page is told the
+/// same where other clients are told to use basic authentication, for which browsers would ask the
+/// user by themselves.
+const SCHEME: &str = "Warren-Session";
+
+/// A session ends after so many seconds without a request, and so many after the login.
+const IDLE: u64 = 30 * 60;
+const LONGEST: u64 = 12 * 60 * 60;
+
+/// The cookie is renewed when it is so many seconds old.
+const RENEWED: u64 = 60;
+
+/// The cookie to set in the response, if there is one.
+#[derive(Clone, Debug, Default)]
+struct Cookie(Arc<OnceLock<HeaderValue>>);
+
+/// Who uses the page, and since when.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Session {
+    /// The user's name.
+    pub(crate) user: String,
+    id: String,
+    /// When the session began, and when the cookie was made, in seconds since 1970.
+    since: u64,
+    seen: u64,
+}
+
+/// The catalog's entry for this name. Every version of Warren hides the component to which it
+/// belongs, and policies have no entries without a virtual host.
+fn key(name: &str) -> ParameterKey {
+    ParameterKey { component: COMPONENT.to_owned(), vhost: String::new(), name: format!("session {name}") }
+}
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+fn secret(catalog: &State) -> Option<hmac::Key> {
+    let known = catalog.parameters().get(&key("secret"))?;
+    Some(hmac::Key::new(hmac::HMAC_SHA256, known.as_bytes()))
+}
+
+/// Text that nobody can guess.
+fn random() -> Result<String, ApiError> {
+    let octets: [u8; 32] = ring::rand::generate(&SystemRandom::new())
+        .map_err(|_| ApiError::unavailable("the system's random number generator failed"))?
+        .expose();
+    Ok(URL_SAFE_NO_PAD.encode(octets))
+}
+
+/// The cookie's name. Each cluster has its own, since cookies do not tell ports apart.
+fn name(secret: &hmac::Key) -> String {
+    let octets = hmac::sign(secret, b"the cookie's name");
+    octets.as_ref().iter().take(4).fold("warren-".to_owned(), |name, octet| format!("{name}{octet:02x}"))
+}
+
+impl Session {
+    fn sign(&self, catalog: &State, secret: &hmac::Key) -> Option<String> {
+        let Self { user, id, since, seen } = self;
+        let text = format!("{since}.{seen}.{id}.{}", URL_SAFE_NO_PAD.encode(user));
+        let tag = hmac::sign(secret, &signed(catalog, user, &text)?);
+        Some(format!("{text}.{}", URL_SAFE_NO_PAD.encode(tag)))
+    }
+
+    /// Reads a token. `None` if it was not signed here, or the session has ended.
+    fn read(catalog: &State, secret: &hmac::Key, token: &str) -> Option<Self> {
+        let (text, tag) = token.rsplit_once('.')?;
+        let mut parts = text.split('.');
+        let (since, seen): (u64, u64) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let (id, user) = (parts.next()?.to_owned(), parts.next()?);
+        let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
+        hmac::verify(secret, &signed(catalog, &user, text)?, &URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
+        let is_over = now() >= (seen + IDLE).min(since + LONGEST)
+            || catalog.parameters().get(&key(&format!("ended {id}"))).is_some();
+        (!is_over).then_some(Self { user, id, since, seen })
+    }
+}
+
+fn signed(catalog: &State, user: &str, text: &str) -> Option<Vec<u8>> {
+    Some([catalog.user(user)?.password_hash.as_bytes(), b"\0", text.as_bytes()].concat())
+}
+
+/// Whether the management page sends this request.
+pub(crate) fn is_page(headers: &HeaderMap) -> bool {
+    headers.contains_key(PAGE)
+}
+
+/// The session of a request from the page, with the authorization for requests to other nodes.
+pub(crate) fn of_page(api: &Api, parts: &Parts) -> Option<(Session, String)> {
+    if !is_page(&parts.headers) {
+        return None;
+    }
+    let catalog = api.cluster.catalog();
+    let secret = secret(&catalog)?;
+    let name = name(&secret);
+    let cookies = parts.headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut cookies = cookies.flat_map(|value| value.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+    let (_, token) = cookies.find(|(known, _)| *known == name)?;
+    let session = Session::read(&catalog, &secret, token)?;
+    if now() >= session.seen + RENEWED {
+        let renewed = Session { seen: now(), ..session.clone() };
+        let cookie = cookie(&name, &renewed.sign(&catalog, &secret)?, &parts.headers);
+        if let (Some(slot), Some(cookie)) = (parts.extensions.get::<Cookie>(), cookie) {
+            // A request has one session.
+            let _ = slot.0.set(cookie);
+        }
+    }
+    Some((session, format!("{SCHEME} {token}")))
+}
+
+/// The session that another node passes on.
+pub(crate) fn of_node(api: &Api, authorization: &str) -> Option<Session> {
+    let token = authorization.strip_prefix(SCHEME)?.trim();
+    let catalog = api.cluster.catalog();
+    Session::read(&catalog, &secret(&catalog)?, token)
+}
+
+fn cookie(name: &str, value: &str, headers: &HeaderMap) -> Option<HeaderValue> {
+    let secure = if listener::is_secure(headers) { "; Secure" } else { "" };
+    HeaderValue::from_str(&format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}")).ok()
+}
+
+/// Begins a session of a user who has just logged in.
+pub(crate) async fn begin(api: &Api, headers: &HeaderMap, user: &str) -> Result<Response, ApiError> {
+    let (is_known, version) = {
+        let catalog = api.cluster.catalog();
+        (secret(&catalog).is_some(), catalog.version())
+    };
+    if !is_known {
+        if version < 2 {
+            return Err(ApiError::unavailable("the management page requires all nodes to run this version of Warren"));
+        }
+        // If two nodes do this at once, the later secret counts, and one user has to log in again.
+        let value = format!("\"{}{}\"", random()?, random()?);
+        api.cluster.propose("", Command::SetParameter { key: key("secret"), value }).await?;
+    }
+    let session = Session { user: user.to_owned(), id: random()?, since: now(), seen: now() };
+    let cookie = {
+        let catalog = api.cluster.catalog();
+        let secret = secret(&catalog);
+        secret.and_then(|secret| cookie(&name(&secret), &session.sign(&catalog, &secret)?, headers))
+    };
+    let cookie = cookie.ok_or_else(|| ApiError::unavailable("the catalog is changing: log in again"))?;
+    Ok(([(header::SET_COOKIE, cookie)], axum::Json("ok")).into_response())
+}
+
+/// `DELETE /api/login`: ends the session at all nodes.
+pub(crate) async fn end(
+    axum::extract::State(api): axum::extract::State<Api>,
+    parts: Parts,
+) -> Result<Response, ApiError> {
+    let Some((session, _)) = of_page(&api, &parts) else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    let (gone, name) = {
+        let catalog = api.cluster.catalog();
+        let ended = catalog
+            .parameters()
+            .of(COMPONENT)
+            .filter(|(known, _)| known.vhost.is_empty() && known.name.starts_with(&key("ended ").name));
+        let gone = ended.filter(|(_, until)| until.parse().is_ok_and(|until: u64| until < now()));
+        (gone.map(|(key, _)| key.clone()).collect::<Vec<_>>(), secret(&catalog).map(|secret| name(&secret)))
+    };
+    for key in gone {
+        // Another node may have removed it.
+        let _ = api.cluster.propose("", Command::ClearParameter { key }).await;
+    }
+    let (key, value) = (key(&format!("ended {}", session.id)), (session.since + LONGEST).to_string());
+    api.cluster.propose("", Command::SetParameter { key, value }).await?;
+    let cookie = name.and_then(|name| cookie(&name, "; Max-Age=0", &parts.headers));
+    Ok((StatusCode::NO_CONTENT, cookie.map(|cookie| [(header::SET_COOKIE, cookie)]), ()).into_response())
+}
+
+/// Renews the page's cookie, and keeps browsers from asking for a password by themselves.
+pub(crate) async fn keep(mut request: Request, next: Next) -> Response {
+    if !is_page(request.headers()) {
+        return next.run(request).await;
+    }
+    let cookie = Cookie::default();
+    request.extensions_mut().insert(cookie.clone());
+    let mut response = next.run(request).await;
+    if let (Some(cookie), false) = (cookie.0.get(), response.headers().contains_key(header::SET_COOKIE)) {
+        response.headers_mut().insert(header::SET_COOKIE, cookie.clone());
+    }
+    if let Some(challenge) = response.headers_mut().get_mut(header::WWW_AUTHENTICATE) {
+        *challenge = HeaderValue::from_static(SCHEME);
+    }
+    response
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn user(password_hash: &str) -> Command {
+        Command::PutUser { name: "me".to_owned(), password_hash: password_hash.to_owned(), tags: BTreeSet::new() }
+    }
+
+    #[test]
+    fn a_session_ends_by_idleness_age_log_out_and_a_new_password() {
+        let cluster = warren_service::testing::FakeCluster::new();
+        let agree = |command: &Command| _ = cluster.agree(command);
+        let catalog = || warren_broker::ports::CatalogAccess::catalog(&cluster);
+        agree(&Command::RaiseVersion { to: 2 });
+        agree(&user("a"));
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, b"x");
+        let is_valid = |since: u64, seen: u64, changed: bool| {
+            let session =
+                Session { user: "me".to_owned(), id: "1".to_owned(), since: now() - since, seen: now() - seen };
+            let mut token = session.sign(&catalog(), &secret).unwrap();
+            if changed {
+                token.insert(0, '1');
+            }
+            Session::read(&catalog(), &secret, &token) == Some(session)
+        };
+        assert!(is_valid(0, 0, false) && is_valid(LONGEST - 5, 10, false));
+        assert!(!is_valid(0, 0, true) && !is_valid(IDLE, IDLE, false) && !is_valid(LONGEST, 0, false));
+        let session = Session { user: "me".to_owned(), id: "2".to_owned(), since: now(), seen: now() };
+        let token = session.sign(&catalog(), &secret).unwrap();
+        assert_eq!(Session::read(&catalog(), &hmac::Key::new(hmac::HMAC_SHA256, b"y"), &token), None);
+        agree(&user("b"));
+        assert_eq!(Session::read(&catalog(), &secret, &token), None);
+        agree(&user("a"));
+        assert_eq!(Session::read(&catalog(), &secret, &token), Some(session));
+        agree(&Command::SetParameter { key: key("ended 2"), value: "1".to_owned() });
+        assert_eq!(Session::read(&catalog(), &secret, &token), None);
+    }
+}

@@ -1,0 +1,167 @@
+//! What tools request about the broker itself, and old checks that they still make.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State as Shared};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use warren_amqp::ShortStr;
+use warren_broker::hashes;
+use warren_broker::local_channel::{LocalChannel, Outcome};
+use warren_broker::local_publish::Publish;
+use warren_definitions::fields::{Body, Field, Kind, required};
+use warren_replication::message::SettleReason;
+
+use crate::auth::access::log_in_to_page;
+use crate::auth::authentication::log_in;
+use crate::auth::{User, sessions};
+use crate::error::ApiError;
+use crate::handlers::messages;
+use crate::handlers::queues::change;
+use crate::listing::Listing;
+use crate::request::{Query, in_time};
+use crate::state::Api;
+
+/// Fields of the management page's login form.
+pub(crate) const LOGIN: &[Field] =
+    &[required("username", Kind::Text, "who"), required("password", Kind::Text, "its password")];
+
+/// RabbitMQ's feature flags, which its tools look up by name. All of them are always enabled.
+const FEATURES: [(&str, &str); 22] = [
+    ("classic_mirrored_queue_version", "Support setting version for classic mirrored queues"),
+    ("classic_queue_type_delivery_support", "Bug fix for classic queue deliveries using mixed versions"),
+    ("detailed_queues_endpoint", "Add a detailed queues HTTP API endpoint"),
+    ("direct_exchange_routing_v2", "Faster routing by direct exchanges"),
+    ("drop_unroutable_metric", "Count unroutable publishes to be dropped in stats"),
+    ("empty_basic_get_metric", "Count AMQP `basic.get` on empty queues in stats"),
+    ("feature_flags_v2", "Feature flags subsystem V2"),
+    ("implicit_default_bindings", "Default bindings are now implicit, instead of being stored in the database"),
+    ("listener_records_in_ets", "Store listener records in ETS instead of Mnesia"),
+    ("maintenance_mode_status", "Maintenance mode status"),
+    ("message_containers", "Message containers"),
+    ("quorum_queue", "Support queues of type `quorum`"),
+    ("quorum_queue_non_voters", "Support for quorum queue members that do not vote"),
+    ("restart_streams", "Support for restarting streams with optional preferred next leader argument"),
+    ("stream_filtering", "Support for stream filtering"),
+    ("stream_queue", "Support queues of type `stream`"),
+    ("stream_sac_coordinator_unblock_group", "Bug fix to unblock a group of consumers in a super stream partition"),
+    ("stream_single_active_consumer", "Single active consumer for streams"),
+    ("stream_update_config_command", "A new internal command that is used to update streams"),
+    ("tracking_records_in_ets", "Store tracking records in ETS instead of Mnesia"),
+    ("user_limits", "Configure connection and channel limits for a user"),
+    ("virtual_host_metadata", "Virtual host metadata (description, tags, etc)"),
+];
+
+pub(crate) async fn features(list: Listing) -> Result<Response, ApiError> {
+    let row = |(name, says): (&str, &str)| {
+        json!({
+            "name": name, "state": "enabled", "desc": says, "doc_url": "", "provided_by": "rabbit", "stability": "stable",
+        })
+    };
+    list.answer(FEATURES.into_iter().map(row).collect())
+}
+
+pub(crate) async fn enable_feature(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+    match name == "all" || FEATURES.iter().any(|(known, _)| *known == name) {
+        true => Ok(StatusCode::NO_CONTENT),
+        false => Err(ApiError::bad_request("unsupported")),
+    }
+}
+
+/// An empty list: Warren deprecates no feature of RabbitMQ, and the management page has no
+/// extensions.
+pub(crate) async fn nothing() -> Json<Vec<Value>> {
+    Json(Vec::new())
+}
+
+/// Tells the management page to log in with a password, not with OAuth.
+pub(crate) async fn auth() -> Json<Value> {
+    Json(json!({"enable_uaa": false, "oauth_enabled": false, "uaa_client_id": "", "uaa_location": ""}))
+}
+
+/// Checks a login. The management page gets a session; for others each request brings its own login.
+pub(crate) async fn login(Shared(api): Shared<Api>, parts: Parts, form: Bytes) -> Result<Response, ApiError> {
+    let form = Query::parse(std::str::from_utf8(&form).ok());
+    let (user, password) = (form.text("username").unwrap_or_default(), form.text("password").unwrap_or_default());
+    if sessions::is_page(&parts.headers) {
+        log_in_to_page(&parts, &api, user, password.to_owned()).await?;
+        return sessions::begin(&api, &parts.headers, user).await;
+    }
+    log_in(&parts, &api, user, password.to_owned()).await?;
+    Ok(Json("ok").into_response())
+}
+
+pub(crate) async fn version(Shared(api): Shared<Api>) -> Json<String> {
+    Json(api.cluster.rabbitmq_version().to_owned())
+}
+
+pub(crate) async fn hash_password(Path(password): Path<String>) -> Result<Json<Value>, ApiError> {
+    let own =
+        warren_broker::passwords::hash(password).await.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    Ok(Json(json!({"ok": hashes::show(&own).0})))
+}
+
+/// Always empty, because logins are not counted. Refused ones are in the log.
+pub(crate) async fn attempts(Shared(api): Shared<Api>, Path(node): Path<String>) -> Result<Json<Vec<Value>>, ApiError> {
+    known(&api, &node)?;
+    Ok(Json(Vec::new()))
+}
+
+pub(crate) async fn forget_attempts(
+    Shared(api): Shared<Api>,
+    Path(node): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    known(&api, &node)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn known(api: &Api, node: &str) -> Result<(), ApiError> {
+    match api.cluster.catalog().node_named(node) {
+        Some(_) => Ok(()),
+        None => Err(ApiError::missing(format!("no node '{node}' in the cluster"))),
+    }
+}
+
+/// Resets all rates.
+pub(crate) async fn reset(Shared(api): Shared<Api>) -> StatusCode {
+    api.rates.clear();
+    StatusCode::NO_CONTENT
+}
+
+/// The queue that the old check publishes to and fetches from. It is not deleted afterwards.
+const ALIVE: &str = "aliveness-test";
+
+/// Publishes a message to a queue and fetches it again.
+pub(crate) async fn aliveness(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(vhost): Path<String>,
+) -> Result<Response, ApiError> {
+    change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
+    let queue = messages::queue(&api, &user, &vhost, ALIVE)?;
+    let mut channel = LocalChannel::open(api.cluster.clone());
+    let message = Publish {
+        routing_key: ShortStr::from_static(ALIVE),
+        properties: warren_amqp::PropertiesBuilder::default().encode(),
+        body: Bytes::from_static(b"test_message"),
+        ..Publish::default()
+    };
+    let alive = async {
+        let kept = messages::send(&api, &user, &vhost, message).await?.outcome == Outcome::Kept;
+        let got = in_time(channel.get(queue)).await?;
+        if let Ok(Some(got)) = &got {
+            // The check succeeds even if the queue was deleted meanwhile.
+            let _ = in_time(channel.settle(queue, vec![got.offset], SettleReason::Acked)).await?;
+        }
+        Ok::<bool, ApiError>(kept && got.is_ok())
+    };
+    Ok(match alive.await? {
+        true => Json(json!({"status": "ok"})).into_response(),
+        false => {
+            let reason = json!({"status": "failed", "reason": "the test message could not be published and consumed"});
+            (StatusCode::SERVICE_UNAVAILABLE, Json(reason)).into_response()
+        }
+    })
+}

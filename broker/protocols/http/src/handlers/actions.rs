@@ -1,0 +1,61 @@
+//! Actions on one queue, at RabbitMQ's path for them: synchronising copies (§5.3), electing a
+//! leader that may lack messages (§6.3), and acknowledging takeovers.
+
+use axum::body::Bytes;
+use axum::extract::{Path, State as Shared};
+use axum::http::StatusCode;
+use warren_broker::ports::ProposalError;
+use warren_catalog::{Command, Refusal, State};
+use warren_http_client::model::QueueAction;
+use warren_replication::types::Process;
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::request::parse_json;
+use crate::state::Api;
+
+/// Performs the `action` of the body.
+pub(crate) async fn act(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Result<StatusCode, ApiError> {
+    let QueueAction { action } = parse_json(&bytes)?;
+    let live = api.cluster.live();
+    let command = command(&api.cluster.catalog(), &vhost, &name, &action, live)?;
+    if let Some(command) = command {
+        api.cluster.propose(&user.name, command).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The catalog command for an action; `None` if there is nothing to do.
+fn command(
+    catalog: &State,
+    vhost: &str,
+    name: &str,
+    action: &str,
+    live: Vec<Process>,
+) -> Result<Option<Command>, ApiError> {
+    let (id, queue) = catalog.queue_named(vhost, name).map_err(|refusal: Refusal| ProposalError::Refused(refusal))?;
+    let synchronize = |on| Command::Synchronize { queue: id, on, live };
+    match action {
+        "sync" => return Ok(Some(synchronize(true))),
+        "cancel_sync" => return Ok(Some(synchronize(false))),
+        "elect" | "acknowledge" => {}
+        other => {
+            let expected = "expected sync, cancel_sync, elect or acknowledge";
+            return Err(ApiError::bad_request(format!("unknown action '{other}', {expected}")));
+        }
+    }
+    if catalog.version() == 0 {
+        return Err(ApiError::bad_request(format!("'{action}' requires all nodes to run this version of Warren")));
+    }
+    if action == "acknowledge" {
+        let last = queue.takeovers().last().map(|takeover| takeover.epoch);
+        return Ok(last.map(|up_to| Command::Acknowledge { queue: id, up_to }));
+    }
+    let assignment = &queue.assignment;
+    Ok(Some(Command::ForceElection { queue: id, epoch: assignment.epoch, version: assignment.version }))
+}

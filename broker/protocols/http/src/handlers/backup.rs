@@ -1,0 +1,116 @@
+//! Routes that take backups and restore messages.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State as Shared};
+use axum::http::Uri;
+use axum::response::Response;
+use bytes::Bytes;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use warren_backup::{Chunks, RestoreRequest, RestoredRanges, Scope, Share};
+use warren_definitions::fields::{Field, Kind, optional, required};
+use warren_http_client::model::Restored;
+use warren_replication::types::{NodeId, QueueId};
+use warren_service::{BoxFuture, PeerError};
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::peers::Peers;
+use crate::request::{Query, parse_json};
+use crate::state::Api;
+
+/// The path at which a node reads the queues that it leads.
+pub(crate) const LOCAL: &str = "/api/local/backup";
+
+/// The path at which a queue's leader reports the messages that were already restored.
+pub(crate) const RESTORED: &str = "/api/local/brought";
+
+/// Query parameters of a backup.
+pub(crate) const SCOPE: &[Field] =
+    &[optional("vhost", Kind::Text, "only this virtual host"), optional("queue", Kind::Text, "only this queue")];
+
+/// Query parameters of a restore.
+pub(crate) const SOURCE: &[Field] = &[
+    required("cluster", Kind::Number, "the id of the cluster that the backup was taken from"),
+    required("queue", Kind::Number, "the queue's id in that cluster"),
+];
+
+/// Sends the service's requests to other nodes with the user's credentials.
+struct Forwarder<'a> {
+    peers: &'a Peers,
+    authorization: &'a str,
+}
+
+impl warren_backup::Peers for Forwarder<'_> {
+    fn read_share(&self, node: NodeId, share: &Share) -> Chunks {
+        // Numbers can always be written as JSON.
+        let body = serde_json::to_vec(share).unwrap_or_default();
+        Box::pin(ReceiverStream::new(self.peers.stream(self.authorization, node, LOCAL, body)))
+    }
+
+    fn restored<'a>(
+        &'a self,
+        node: NodeId,
+        request: &'a RestoreRequest,
+    ) -> BoxFuture<'a, Result<RestoredRanges, PeerError>> {
+        let RestoreRequest { vhost, name, cluster, queue } = request;
+        let names =
+            form_urlencoded::Serializer::new(String::new()).extend_pairs([("vhost", vhost), ("name", name)]).finish();
+        let paths = BTreeMap::from([(node, format!("{RESTORED}?{names}&cluster={cluster}&queue={}", queue.0))]);
+        Box::pin(async move {
+            let mut responses = self.peers.get_each(self.authorization, paths, async { None }).await;
+            responses.remove(&node).unwrap_or(Err(PeerError::Down))
+        })
+    }
+}
+
+pub(crate) async fn save(user: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let scope = Scope { vhost: query.text("vhost"), queue: query.text("queue") };
+    let peers = Forwarder { peers: &api.peers, authorization: &user.authorization };
+    let records = api.backups.save(scope, &user.name, &peers).await?;
+    Ok(Response::new(Body::from_stream(ReceiverStream::new(records).map(Ok::<_, Infallible>))))
+}
+
+pub(crate) async fn local(Shared(api): Shared<Api>, bytes: Bytes) -> Result<Response, ApiError> {
+    Ok(Response::new(Body::from_stream(api.backups.read_share(parse_json(&bytes)?))))
+}
+
+fn restore_request(query: &Query, vhost: String, name: String) -> Result<RestoreRequest, ApiError> {
+    let number = |key: &str| match query.number(key) {
+        Ok(Some(number)) => Ok(number),
+        _ => Err(ApiError::bad_request(format!("`{key}` must be a number"))),
+    };
+    Ok(RestoreRequest { vhost, name, cluster: number("cluster")?, queue: QueueId(number("queue")?) })
+}
+
+pub(crate) async fn restored(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<RestoredRanges>, ApiError> {
+    let query = Query::parse(uri.query());
+    let text = |name| query.raw(name).unwrap_or_default().to_owned();
+    let request = restore_request(&query, text("vhost"), text("name"))?;
+    Ok(Json(api.backups.restored(&request).await?))
+}
+
+pub(crate) async fn restore(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    uri: Uri,
+    body: Body,
+) -> Result<Json<Restored>, ApiError> {
+    let request = restore_request(&Query::parse(uri.query()), vhost, name)?;
+    let peers = Forwarder { peers: &api.peers, authorization: &user.authorization };
+    let mut restore = api.backups.restore(&request, &peers).await?;
+    let mut chunks = body.into_data_stream();
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|error| ApiError::bad_request(format!("the body cannot be read: {error}")))?;
+        if !restore.feed(&chunk).await? {
+            break;
+        }
+    }
+    Ok(Json(restore.finish().await?))
+}

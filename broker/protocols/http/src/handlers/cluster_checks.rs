@@ -1,0 +1,52 @@
+//! RabbitMQ's health checks of the whole cluster: queues without a leader, and missing nodes.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Path, State as Shared};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use warren_catalog::{Pattern, Queue};
+use warren_policy::QueueType;
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::handlers::health::{failed, ok};
+use crate::state::Api;
+
+pub(crate) async fn leaderless(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(path): Path<BTreeMap<String, String>>,
+) -> Result<Response, ApiError> {
+    let pattern = path.get("pattern").map_or("", String::as_str);
+    Pattern::check(pattern).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let (pattern, live) = (Pattern::new(pattern), api.cluster.live());
+    let catalog = api.cluster.catalog();
+    // Without a majority, the catalog still names the failed leader.
+    let is_down = |queue: &&Queue| queue.assignment.leader.is_none_or(|leader| !live.contains(&leader));
+    let is_meant = |queue: &&Queue| {
+        queue.kind() == QueueType::Quorum
+            && path.get("vhost").is_none_or(|vhost| *vhost == queue.vhost)
+            && user.sees(&catalog, &queue.vhost)
+            && pattern.is_match(&queue.name)
+    };
+    let row = |queue: &Queue| {
+        let readable = queue.resource().to_string();
+        json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": "quorum" })
+    };
+    let queues: Vec<Value> =
+        catalog.queues().map(|(_, queue)| queue).filter(is_down).filter(is_meant).map(row).collect();
+    Ok(match queues.is_empty() {
+        true => ok().into_response(),
+        false => failed("some quorum queues have no leader", json!({ "queues": queues })),
+    })
+}
+
+pub(crate) async fn complete(Shared(api): Shared<Api>) -> Response {
+    let nodes = api.cluster.nodes();
+    let online = nodes.iter().filter(|node| node.alive).count();
+    if online == nodes.len() {
+        return ok().into_response();
+    }
+    failed(&format!("{online} of {} nodes are online", nodes.len()), json!({}))
+}

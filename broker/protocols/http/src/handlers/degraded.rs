@@ -1,0 +1,93 @@
+//! Which queues and links need somebody's attention. Queues are known from the catalog alone, so that a
+//! page can ask often.
+
+use axum::Json;
+use axum::extract::State as Shared;
+use serde::Serialize;
+use warren_catalog::Queue;
+use warren_http_client::model::LinkRow;
+use warren_links::Condition;
+
+use crate::auth::User;
+use crate::handlers::links;
+use crate::state::Api;
+
+/// How many queues of each kind are named.
+const NAMED: usize = 10;
+
+/// What needs attention.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Unwell {
+    queues: UnwellQueues,
+    /// Shovels and links of federation that cannot connect.
+    links: Vec<LinkRow>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct UnwellQueues {
+    /// Queues that nobody leads: their clients wait.
+    down: Queues,
+    /// Queues with fewer copies in sync than their policy asks for: their publishers wait.
+    short: Queues,
+    /// Other queues of which a copy is not in sync.
+    behind: Queues,
+    /// Queues that may lack messages since a takeover that nobody has acknowledged.
+    unclean: Queues,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Queues {
+    count: usize,
+    /// The first of them.
+    queues: Vec<Named>,
+}
+
+#[derive(Debug, Serialize)]
+struct Named {
+    name: String,
+    vhost: String,
+}
+
+impl Queues {
+    fn add(&mut self, queue: &Queue) {
+        self.count += 1;
+        if self.queues.len() < NAMED {
+            self.queues.push(Named { name: queue.name.clone(), vhost: queue.vhost.clone() });
+        }
+    }
+}
+
+/// `GET /api/unwell`.
+pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Unwell> {
+    let mut links = links::everywhere(&api, &user.authorization, links::is_for_others).await;
+    {
+        let catalog = api.cluster.catalog();
+        links.retain(|link| link.state == Condition::Waiting.word() && user.sees(&catalog, &link.vhost));
+    }
+    Json(Unwell { queues: queues(&api, &user), links })
+}
+
+fn queues(api: &Api, user: &User) -> UnwellQueues {
+    let catalog = api.cluster.catalog();
+    let mut unwell = UnwellQueues::default();
+    for (_, queue) in catalog.queues() {
+        let assignment = &queue.assignment;
+        let has_copy = |node| assignment.isr.iter().chain(&assignment.trailing).any(|member| member.node == node);
+        let is_behind = !assignment.replicas.iter().all(|node| has_copy(*node));
+        let is_short = assignment.isr.len() < assignment.min_in_sync as usize;
+        let is_unclean = queue.takeover.is_some();
+        if !(assignment.leader.is_none() || is_short || is_behind || is_unclean) || !user.sees(&catalog, &queue.vhost) {
+            continue;
+        }
+        match assignment.leader {
+            None => unwell.down.add(queue),
+            Some(_) if is_short => unwell.short.add(queue),
+            Some(_) if is_behind => unwell.behind.add(queue),
+            Some(_) => {}
+        }
+        if is_unclean {
+            unwell.unclean.add(queue);
+        }
+    }
+    unwell
+}

@@ -1,0 +1,121 @@
+//! Moves the leadership of queues for an operator (§6.5): drains nodes, and rebalances leaders.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::{Path, Query, State as Shared};
+use axum::http::StatusCode;
+use serde::Deserialize;
+use warren_catalog::{self as catalog, Command, Move, Node, State};
+use warren_http_client::model::{DrainView, MoveRow};
+use warren_replication::types::{NodeId, QueueId};
+use warren_service::node_name;
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::state::Api;
+
+/// The progress of a node's drain.
+pub(crate) async fn view(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+) -> Result<Json<DrainView>, ApiError> {
+    let node = node(&api, &name)?;
+    Ok(Json(view_of(&api, &user, node, name)))
+}
+
+fn node(api: &Api, name: &str) -> Result<NodeId, ApiError> {
+    let node = api.cluster.catalog().node_named(name).map(Node::id);
+    node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))
+}
+
+fn view_of(api: &Api, user: &User, node: NodeId, name: String) -> DrainView {
+    let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
+    let catalog = api.cluster.catalog();
+    let led = catalog.led_of(node, &live);
+    let stuck = catalog.stuck_on(node, &live);
+    DrainView {
+        node: name,
+        drained: catalog.node(node).is_some_and(|node| node.drained),
+        moving: led.movable as u64,
+        waiting: led.waiting as u64,
+        stuck: stuck
+            .into_iter()
+            .filter_map(|id| place(&catalog, id))
+            .filter(|(_, vhost)| user.sees(&catalog, vhost))
+            .map(|(name, at)| format!("{name} in {at}"))
+            .collect(),
+    }
+}
+
+fn place(catalog: &State, queue: QueueId) -> Option<(String, String)> {
+    catalog.queue(queue).map(|queue| (queue.name.clone(), queue.vhost.clone()))
+}
+
+/// Hands over all queues that the node leads to other nodes, and gives it no new ones to lead.
+pub(crate) async fn drain(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+) -> Result<Json<DrainView>, ApiError> {
+    set(&api, &user, name, true).await
+}
+
+/// Lets the node lead queues again.
+pub(crate) async fn undrain(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+) -> Result<Json<DrainView>, ApiError> {
+    set(&api, &user, name, false).await
+}
+
+async fn set(api: &Api, user: &User, name: String, drained: bool) -> Result<Json<DrainView>, ApiError> {
+    let node = node(api, &name)?;
+    api.cluster.propose(&user.name, Command::Drain { node, drained }).await?;
+    Ok(Json(view_of(api, user, node, name)))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Among {
+    vhost: Option<String>,
+}
+
+impl Among {
+    fn moves(&self, api: &Api, user: &User) -> Vec<(Move, MoveRow)> {
+        let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
+        let catalog = api.cluster.catalog();
+        let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
+            let (queue, vhost) = place(&catalog, step.queue)?;
+            let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
+            Some((step, MoveRow { queue, vhost, from, to }))
+        });
+        let moves = moves.filter(|(_, row)| user.sees(&catalog, &row.vhost));
+        moves.filter(|(_, row)| self.vhost.as_ref().is_none_or(|vhost| *vhost == row.vhost)).collect()
+    }
+}
+
+/// The queues that rebalancing would hand over.
+pub(crate) async fn unbalanced(user: User, Shared(api): Shared<Api>, Query(among): Query<Among>) -> Json<Vec<MoveRow>> {
+    Json(among.moves(&api, &user).into_iter().map(|(_, row)| row).collect())
+}
+
+/// Rebalances the leaders, and returns the queues that are going to be handed over.
+pub(crate) async fn rebalance(
+    user: User,
+    Shared(api): Shared<Api>,
+    Query(among): Query<Among>,
+) -> Result<Json<Vec<MoveRow>>, ApiError> {
+    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user).into_iter().unzip();
+    if !moves.is_empty() {
+        let moves = moves.into_iter().map(|step| (step.queue, step.epoch, step.to)).collect();
+        api.cluster.propose(&user.name, Command::PlanHandovers { moves }).await?;
+    }
+    Ok(Json(rows))
+}
+
+/// RabbitMQ's request for rebalancing, whose response is empty.
+pub(crate) async fn rebalance_quietly(administrator: User, api: Shared<Api>) -> Result<StatusCode, ApiError> {
+    rebalance(administrator, api, Query(Among { vhost: None })).await.map(|_| StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,290 @@
+//! Shovels and federation, cluster-wide. Every node reports the links that it runs at [`LOCAL`];
+//! the node that handles a request merges these reports.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State as Shared};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use serde_json::Value;
+use warren_amqp::uri::Uri;
+use warren_http_client::model::LinkRow;
+use warren_links::{From, Kind, LinkKey, LinkPlan, SHOVEL, Snapshot, To};
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::handlers::health::date;
+use crate::handlers::parameters;
+use crate::listing::Listing;
+use crate::peers;
+use crate::peers::Responses;
+use crate::request::Query;
+use crate::state::Api;
+
+/// The path at which a node reports the links that it runs.
+pub(crate) const LOCAL: &str = peers::LINKS;
+
+pub(crate) async fn local(user: User, Shared(api): Shared<Api>) -> Json<Vec<LinkRow>> {
+    let mut rows = run_here(&api);
+    let catalog = api.cluster.catalog();
+    rows.retain(|row| user.sees(&catalog, &row.vhost));
+    Json(rows)
+}
+
+fn run_here(api: &Api) -> Vec<LinkRow> {
+    api.links.all().iter().map(|(plan, state)| link(api.cluster.name(), plan, state)).collect()
+}
+
+fn link(node: &str, plan: &LinkPlan, state: &Snapshot) -> LinkRow {
+    let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let key = &plan.key;
+    LinkRow {
+        kind: key.kind.name().to_owned(),
+        name: key.name.clone(),
+        vhost: key.vhost.clone(),
+        upstream: Some(key.upstream.clone()).filter(|upstream| !upstream.is_empty()),
+        origin: plan.origin.name().to_owned(),
+        owner: plan.authority.principal().user().map(str::to_owned),
+        node: node.to_owned(),
+        state: state.condition.word().to_owned(),
+        why: match &state.condition {
+            warren_links::Condition::Blocked(reason) => reason.clone(),
+            _ => String::new(),
+        },
+        since: seconds(state.since),
+        ends: ends(plan),
+        moved: state.moved,
+        bytes: state.bytes,
+        rate: state.rate,
+        lag: state.lag,
+        unconfirmed: state.unconfirmed,
+        refused: state.refused,
+        failures: state.failures,
+        last_error: state.last_error.as_ref().map(|(error, _)| error.clone()),
+        last_error_at: state.last_error.as_ref().map(|(_, at)| seconds(*at)),
+    }
+}
+
+/// The source and the target of a link, with the names of RabbitMQ's shovel status.
+fn ends(plan: &LinkPlan) -> BTreeMap<String, String> {
+    let mut ends = BTreeMap::new();
+    let mut tell = |key: &str, value: &str| ends.insert(key.to_owned(), value.to_owned());
+    // URIs are written without their passwords.
+    let shown = |uris: &[Uri]| uris.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    tell("src_uri", &shown(&plan.source.uris));
+    tell("dest_uri", &shown(&plan.target.uris));
+    match &plan.source.from {
+        From::Queue(queue) => drop(tell("src_queue", &queue.name)),
+        From::Exchange { name, key } => {
+            tell("src_exchange", name);
+            tell("src_exchange_key", key);
+        }
+        From::Federated { exchange, queue, .. } => {
+            tell("src_exchange", exchange);
+            tell("src_queue", &queue.name);
+        }
+    }
+    match &plan.target.to {
+        To::Queue(queue) => drop(tell("dest_queue", &queue.name)),
+        To::Exchange { name, key } => {
+            name.as_ref().map(|name| tell("dest_exchange", name));
+            key.as_ref().map(|key| tell("dest_exchange_key", key));
+        }
+    }
+    ends
+}
+
+/// A link with Warren's own fields and RabbitMQ's.
+fn shown(row: &LinkRow) -> Value {
+    // Text and numbers can always be written as JSON.
+    let mut shown = serde_json::to_value(row).unwrap_or_default();
+    let end = |key: &str| row.ends.get(key).map_or(Value::Null, |text| text.as_str().into());
+    shown["timestamp"] = date(row.since).into();
+    if row.kind == Kind::Shovel.name() {
+        shown["src_protocol"] = "amqp091".into();
+        shown["dest_protocol"] = "amqp091".into();
+        return shown;
+    }
+    let what = if row.kind == Kind::ExchangeFederation.name() { "exchange" } else { "queue" };
+    shown["type"] = what.into();
+    shown[what] = row.name.as_str().into();
+    shown[format!("upstream_{what}")] = end(&format!("src_{what}"));
+    shown["uri"] = end("src_uri");
+    // RabbitMQ has fewer states.
+    let is_up = ["running", "idle", "blocked", "waiting"].contains(&row.state.as_str());
+    shown["status"] = if is_up { "running" } else { "starting" }.into();
+    if let Some(error) = &row.last_error {
+        shown["error"] = error.as_str().into();
+    }
+    shown["id"] = id_of(row).into();
+    shown
+}
+
+/// RabbitMQ's short name for a link of federation.
+fn id_of(row: &LinkRow) -> String {
+    let id = [&row.vhost, &row.name, row.upstream.as_ref().unwrap_or(&row.kind)];
+    let octets = id.into_iter().flat_map(|text| text.bytes().chain([0]));
+    let id = octets.fold(0x811c_9dc5_u32, |hash, octet| (hash ^ u32::from(octet)).wrapping_mul(0x0100_0193));
+    format!("{id:08x}")
+}
+
+/// The links of these kinds in one virtual host, or in all that the user may see.
+async fn some(
+    api: &Api,
+    user: &User,
+    vhost: Option<&str>,
+    is_wanted: fn(&str) -> bool,
+) -> Result<Vec<Value>, ApiError> {
+    let rows = everywhere(api, &user.authorization, is_wanted).await;
+    let catalog = api.cluster.catalog();
+    let seen =
+        rows.iter().filter(|row| vhost.is_none_or(|vhost| vhost == row.vhost) && user.sees(&catalog, &row.vhost));
+    Ok(seen.map(shown).collect())
+}
+
+fn is_shovel(kind: &str) -> bool {
+    kind == Kind::Shovel.name()
+}
+
+/// Whether it is a shovel or a link of federation, not one between sites.
+pub(crate) fn is_for_others(kind: &str) -> bool {
+    is_shovel(kind) || is_federation(kind)
+}
+
+fn is_federation(kind: &str) -> bool {
+    kind == Kind::ExchangeFederation.name() || kind == Kind::QueueFederation.name()
+}
+
+pub(crate) async fn shovels(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    list.answer(some(&api, &user, None, is_shovel).await?)
+}
+
+pub(crate) async fn shovels_of_vhost(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(vhost): Path<String>,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    list.answer(some(&api, &user, Some(&vhost), is_shovel).await?)
+}
+
+/// Returns a list with one row, as RabbitMQ does.
+pub(crate) async fn shovel(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    let mut rows = some(&api, &user, Some(&vhost), is_shovel).await?;
+    rows.retain(|row| row["name"] == name.as_str());
+    if rows.is_empty() {
+        return Err(ApiError::missing(format!("no running shovel '{name}' in vhost '{vhost}'")));
+    }
+    list.answer(rows)
+}
+
+pub(crate) async fn federation(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    list.answer(some(&api, &user, None, is_federation).await?)
+}
+
+pub(crate) async fn federation_of_vhost(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(vhost): Path<String>,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    list.answer(some(&api, &user, Some(&vhost), is_federation).await?)
+}
+
+async fn down(api: &Api, user: &User, vhost: Option<&str>, list: &Listing) -> Result<Response, ApiError> {
+    let mut rows = some(api, user, vhost, is_federation).await?;
+    rows.retain(|row| row["status"] != "running");
+    list.answer(rows)
+}
+
+pub(crate) async fn federation_down(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    down(&api, &user, None, &list).await
+}
+
+pub(crate) async fn federation_down_of_vhost(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(vhost): Path<String>,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    down(&api, &user, Some(&vhost), &list).await
+}
+
+pub(crate) async fn everywhere(api: &Api, authorization: &str, wanted: impl Fn(&str) -> bool) -> Vec<LinkRow> {
+    let told: Responses<Vec<LinkRow>> = api.peers.get_all(authorization, LOCAL, async { run_here(api) }).await;
+    let mut rows: Vec<LinkRow> = told.into_values().filter_map(Result::ok).flatten().collect();
+    rows.retain(|row| wanted(&row.kind));
+    rows.sort_by(|a, b| (&a.vhost, &a.name, &a.upstream).cmp(&(&b.vhost, &b.name, &b.upstream)));
+    rows
+}
+
+/// RabbitMQ's request to create a shovel, which is a runtime parameter.
+pub(crate) async fn put_shovel(
+    user: User,
+    api: Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Result<StatusCode, ApiError> {
+    parameters::set(user, api, Path((SHOVEL.to_owned(), vhost, name)), bytes).await
+}
+
+pub(crate) async fn delete_shovel(
+    user: User,
+    api: Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    parameters::clear(user, api, Path((SHOVEL.to_owned(), vhost, name))).await
+}
+
+/// Restarts a link if it runs on this node: it connects anew.
+pub(crate) async fn restart_here(Shared(api): Shared<Api>, uri: axum::http::Uri) -> Json<bool> {
+    let query = Query::parse(uri.query());
+    let text = |name: &str| query.raw(name).unwrap_or_default().to_owned();
+    let kinds = [Kind::Shovel, Kind::ExchangeFederation, Kind::QueueFederation];
+    let Some(kind) = kinds.into_iter().find(|kind| kind.name() == text("kind")) else { return Json(false) };
+    let key = LinkKey { kind, vhost: text("vhost"), name: text("name"), upstream: text("upstream") };
+    Json(api.links.restart(&key))
+}
+
+/// Restarts a link at the node that runs it.
+async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, ApiError> {
+    let pairs = [("kind", key.kind.name()), ("vhost", &key.vhost), ("name", &key.name), ("upstream", &key.upstream)];
+    let path = form_urlencoded::Serializer::new(format!("{LOCAL}?")).extend_pairs(pairs).finish();
+    let here = async { api.links.restart(key) };
+    let told = api.peers.send_all(&user.authorization, Method::DELETE, &path, here).await;
+    match told.into_values().any(|restarted| restarted == Ok(true)) {
+        true => Ok(StatusCode::NO_CONTENT),
+        false => Err(ApiError::missing(format!("the {key} is not running on any node"))),
+    }
+}
+
+pub(crate) async fn restart_shovel(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    restart(&api, &user, &LinkKey { kind: Kind::Shovel, vhost, name, upstream: String::new() }).await
+}
+
+/// The link's `id` says all about it, so its node does not matter.
+pub(crate) async fn restart_federation(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, id, _)): Path<(String, String, String)>,
+) -> Result<StatusCode, ApiError> {
+    let rows = everywhere(&api, &user.authorization, is_federation).await;
+    let row = rows.into_iter().find(|row| row.vhost == vhost && id_of(row) == id);
+    let row = row.ok_or_else(|| ApiError::missing(format!("no running link '{id}' in vhost '{vhost}'")))?;
+    let is_exchange = row.kind == Kind::ExchangeFederation.name();
+    let kind = if is_exchange { Kind::ExchangeFederation } else { Kind::QueueFederation };
+    let key = LinkKey { kind, vhost, name: row.name, upstream: row.upstream.unwrap_or_default() };
+    restart(&api, &user, &key).await
+}

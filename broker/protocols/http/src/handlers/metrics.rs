@@ -1,0 +1,39 @@
+//! Routes for Prometheus.
+
+use axum::extract::State as Shared;
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use warren_definitions::fields::{Field, Kind, optional};
+use warren_metrics::Scope;
+
+use crate::error::ApiError;
+use crate::request::Query;
+use crate::state::Api;
+
+/// Query parameters of `/metrics/detailed`. Both may occur several times.
+pub(crate) const DETAILED: &[Field] = &[
+    optional("family", Kind::Text, "a metric family, such as queue_coarse_metrics; repeatable"),
+    optional("vhost", Kind::Text, "only queues in this virtual host; repeatable"),
+];
+
+/// All sums, and Warren's metrics of the largest queues.
+pub(crate) async fn show(Shared(api): Shared<Api>) -> Result<Response, ApiError> {
+    render(&api, &Scope::Sums).await
+}
+
+/// RabbitMQ's metrics, with a sample for each object.
+pub(crate) async fn per_object(Shared(api): Shared<Api>) -> Result<Response, ApiError> {
+    render(&api, &Scope::Objects).await
+}
+
+/// The same for the requested families only.
+pub(crate) async fn detailed(Shared(api): Shared<Api>, uri: Uri) -> Result<Response, ApiError> {
+    let values = |name| Query::all(uri.query(), name).collect();
+    render(&api, &Scope::Families(values("family"), values("vhost"))).await
+}
+
+async fn render(api: &Api, scope: &Scope) -> Result<Response, ApiError> {
+    let text = api.metrics.render(scope, api.standby.local_lag()).await;
+    let text = text.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))?;
+    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
+}

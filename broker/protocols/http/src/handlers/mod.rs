@@ -1,0 +1,37 @@
+//! The handlers of the routes, one module per resource.
+
+pub(crate) mod about;
+pub(crate) mod actions;
+pub(crate) mod backup;
+pub(crate) mod bindings;
+pub(crate) mod clients;
+pub(crate) mod cluster_checks;
+pub(crate) mod connectivity;
+pub(crate) mod definitions;
+pub(crate) mod degraded;
+pub(crate) mod drills;
+pub(crate) mod exchanges;
+pub(crate) mod health;
+pub(crate) mod leaders;
+pub(crate) mod limits;
+pub(crate) mod links;
+pub(crate) mod messages;
+pub(crate) mod metrics;
+pub(crate) mod nodes;
+pub(crate) mod overview;
+pub(crate) mod page;
+pub(crate) mod parameters;
+pub(crate) mod permissions;
+pub(crate) mod policies;
+pub(crate) mod policy_file;
+pub(crate) mod queues;
+pub(crate) mod redrive;
+pub(crate) mod scheduled;
+pub(crate) mod sites;
+pub(crate) mod spans;
+pub(crate) mod standby;
+pub(crate) mod stats;
+pub(crate) mod timeline;
+pub(crate) mod traces;
+pub(crate) mod users;
+pub(crate) mod vhosts;

@@ -1,0 +1,304 @@
+//! An overview of the cluster: the sums of what its nodes report about themselves.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State as Shared;
+use axum::http::Uri;
+use axum::response::Response;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use warren_broker::descriptors;
+use warren_http_client::model::{LocalQueue, QueueStats, Resources};
+use warren_metrics::history::{Samples, Span};
+use warren_metrics::node_metrics::NodeMetrics;
+use warren_metrics::{history, node_metrics};
+use warren_replication::types::{Process, QueueId};
+use warren_service::PeerError;
+use warren_service::{NodeStats, globals, node_name};
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::handlers::stats::counted;
+use crate::handlers::{clients, exchanges, queues, spans};
+use crate::listing::Listing;
+use crate::request::Query;
+use crate::state::Api;
+
+/// The path at which a node reports on itself.
+pub(crate) const LOCAL: &str = "/api/local/node";
+
+/// A node's report on itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    /// Seconds since the process began.
+    pub(crate) uptime: u64,
+    /// The process id.
+    pub(crate) process: u32,
+    /// The number of processors of the machine.
+    pub(crate) processors: usize,
+    /// Limits on open files, and on sockets of clients.
+    pub(crate) most: [u64; 2],
+    /// Memory and disk, with their limits.
+    pub(crate) resources: Resources,
+    /// Open connections, channels and consumers.
+    pub(crate) open: [u64; 3],
+    /// What it measures of itself.
+    pub(crate) figures: NodeMetrics,
+    /// Where it listens: protocol, address, port.
+    pub(crate) listeners: Vec<(String, String, u16)>,
+    /// Samples of its figures, if they were requested.
+    pub(crate) samples: Samples,
+    /// The same of processes that have ended, as it remembers them.
+    pub(crate) ended: Vec<(Process, Samples)>,
+}
+
+pub(crate) async fn local(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<NodeReport>, ApiError> {
+    let span = spans::parse(&Query::parse(uri.query()), "samples")?;
+    Ok(Json(here(&api, span).await))
+}
+
+async fn here(api: &Api, span: Option<Span>) -> NodeReport {
+    let numbers = api.cluster.stats();
+    let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None).await;
+    let figures =
+        NodeMetrics { values: node_metrics::measure(&numbers, &statuses), rates: api.metrics.sampler.node_rates() };
+    let NodeStats { connections, channels, consumers, max_connections, resources, uptime, .. } = numbers;
+    let listeners = api.cluster.listeners().into_iter();
+    let live = api.cluster.live();
+    NodeReport {
+        uptime: uptime.as_secs(),
+        process: std::process::id(),
+        processors: std::thread::available_parallelism().map_or(1, usize::from),
+        most: [descriptors::limit() as u64, max_connections],
+        resources,
+        open: [connections, channels, consumers],
+        figures,
+        listeners: listeners.map(|(protocol, at)| (protocol.to_owned(), at.ip().to_string(), at.port())).collect(),
+        samples: span.map(|span| api.metrics.sampler.samples_of_node(span)).unwrap_or_default(),
+        ended: span.map(|span| api.metrics.sampler.samples_of_others(span, &live)).unwrap_or_default(),
+    }
+}
+
+/// The reports of nodes, by name; for a node that did not answer, the reason.
+pub(crate) type Reports = BTreeMap<String, Result<NodeReport, PeerError>>;
+
+/// The reports of all nodes.
+pub(crate) async fn everywhere(api: &Api, user: &User, span: Option<Span>) -> Reports {
+    let path = match span {
+        Some(Span { age, incr }) => format!("{LOCAL}?samples_age={age}&samples_incr={incr}"),
+        None => LOCAL.to_owned(),
+    };
+    let told = api.peers.get_all(&user.authorization, &path, here(api, span)).await;
+    let catalog = api.cluster.catalog();
+    told.into_iter().map(|(node, told)| (node_name(&catalog, node), told)).collect()
+}
+
+/// The version of RabbitMQ that the node presents to tools.
+pub(crate) fn version(api: &Api) -> String {
+    api.cluster.rabbitmq_version().to_owned()
+}
+
+/// The exchange types, as RabbitMQ's API shows them.
+pub(crate) fn exchange_types() -> Value {
+    let known = [
+        ("direct", "AMQP direct exchange, as per the AMQP specification"),
+        ("fanout", "AMQP fanout exchange, as per the AMQP specification"),
+        ("headers", "AMQP headers exchange, as per the AMQP specification"),
+        ("topic", "AMQP topic exchange, as per the AMQP specification"),
+        ("x-consistent-hash", "Consistent hash exchange"),
+        ("x-delayed-message", "Delayed message exchange"),
+        ("x-local-random", "Local random exchange"),
+        ("x-message-deduplication", "Message deduplication exchange"),
+        ("x-modulus-hash", "Modulus hash exchange"),
+        ("x-random", "Random exchange"),
+        ("x-recent-history", "Recent history exchange"),
+    ];
+    known.into_iter().map(|(name, says)| json!({"name": name, "description": says, "enabled": true})).collect()
+}
+
+/// `GET /api/overview`.
+pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let spans = (spans::parse(&query, "lengths")?, spans::parse(&query, "msg_rates")?);
+    // Nodes keep samples for the whole cluster only.
+    let (lengths_span, rates_span) = if user.is_monitor() { spans } else { (None, None) };
+    let told = everywhere(&api, &user, lengths_span.or(rates_span)).await;
+    let (mut sum, mut open) = (NodeMetrics::default(), [0; 3]);
+    for report in told.values().flatten() {
+        sum.add(&report.figures);
+        open.iter_mut().zip(report.open).for_each(|(sum, count)| *sum += count);
+    }
+    let mut message_stats = Value::Object(sum.to_json(&node_metrics::messages()));
+    let mut queue_totals = lengths(sum.of("messages_ready"), sum.of("messages_unacknowledged"));
+    if !user.is_monitor() {
+        let seen = per_vhost(&api, &user).await.into_values().fold(OfQueues::default(), OfQueues::plus);
+        let mut stats = NodeMetrics::default().to_json(&node_metrics::messages());
+        stats.extend(seen.message_stats().as_object().cloned().unwrap_or_default());
+        let (connections, channels) = clients::count(&api, &user).await;
+        (message_stats, queue_totals) = (stats.into(), lengths(seen.lengths[0], seen.lengths[1]));
+        open = [connections, channels, seen.consumers];
+    }
+    if let Some(span) = lengths_span {
+        let samples = sampled(&told, span);
+        history::add_details(&mut queue_totals["messages_ready_details"], &samples, 0);
+        history::add_details(&mut queue_totals["messages_unacknowledged_details"], &samples, 1);
+        let whole = samples.iter().map(|(at, counts)| (*at, vec![counts.iter().take(2).sum()])).collect();
+        history::add_details(&mut queue_totals["messages_details"], &whole, 0);
+    }
+    if let Some(span) = rates_span {
+        // A report has the samples of one span.
+        let samples = match lengths_span {
+            Some(other) if other != span => sampled(&everywhere(&api, &user, rates_span).await, span),
+            _ => sampled(&told, span),
+        };
+        for name in node_metrics::messages() {
+            history::add_details(&mut message_stats[format!("{name}_details")], &samples, node_metrics::index_of(name));
+        }
+    }
+    let version = version(&api);
+    let (exchanges, queues) = {
+        let catalog = api.cluster.catalog();
+        let seen = catalog.vhosts().filter(|(name, _)| user.sees(&catalog, name));
+        seen.fold((0, 0), |(exchanges, queues), (_, vhost)| {
+            (exchanges + vhost.exchanges.len(), queues + vhost.queues.len())
+        })
+    };
+    let [connections, channels, consumers] = open;
+    let mut overview = json!({
+        "management_version": version, "rabbitmq_version": version, "product_name": "RabbitMQ", "product_version": version,
+        "erlang_version": "26", "erlang_full_version": format!("none: this is Warren {}", env!("CARGO_PKG_VERSION")),
+        "warren_version": env!("CARGO_PKG_VERSION"), "cluster_name": globals::cluster_name(&*api.cluster),
+        "rates_mode": "basic", "sample_retention_policies": {"global": [600, 3600, 28800, 86400], "basic": [600, 3600], "detailed": [600]},
+        "exchange_types": exchange_types(), "statistics_db_event_queue": 0, "disable_stats": false,
+        "enable_queue_totals": false, "is_op_policy_updating_enabled": true, "release_series_support_status": "supported",
+        "default_queue_type": "classic", "cluster_tags": {}, "node_tags": {},
+        "message_stats": message_stats, "churn_rates": sum.to_json(&node_metrics::CHURN),
+        "queue_totals": queue_totals,
+        "object_totals": {"connections": connections, "channels": channels, "consumers": consumers, "exchanges": exchanges, "queues": queues},
+    });
+    let silent: Vec<Value> = told
+        .iter()
+        .filter_map(|(node, told)| Some(json!({"node": node, "reason": told.as_ref().err()?.to_string()})))
+        .collect();
+    overview["unanswered"] = silent.into();
+    if user.is_monitor() {
+        overview["node"] = api.cluster.name().into();
+        let listeners = told.iter().filter_map(|(node, told)| Some((node, told.as_ref().ok()?)));
+        let (mut shown, mut contexts) = (Vec::new(), Vec::new());
+        for (node, report) in listeners {
+            for (protocol, address, port) in &report.listeners {
+                let is_secure = protocol == "amqp/ssl";
+                shown.push(json!({
+                    "node": node, "protocol": protocol, "ip_address": address, "port": port, "tls": is_secure, "socket_opts": {},
+                }));
+                if protocol == "http" {
+                    contexts.push(json!({
+                        "node": node, "description": "Warren Management", "path": "/", "ip": address,
+                        "port": port.to_string(), "ssl_opts": [], "cowboy_opts": "",
+                    }));
+                }
+            }
+        }
+        overview["listeners"] = shown.into();
+        overview["contexts"] = contexts.into();
+    }
+    Ok(list.one(overview))
+}
+
+/// The figures of the whole cluster over time. Processes that have ended are remembered by the others.
+fn sampled(told: &Reports, span: Span) -> Samples {
+    let live = || told.values().flatten().map(|report| &report.samples);
+    let until = history::complete_until(live(), span.incr);
+    let mut ended: BTreeMap<Process, &Samples> = BTreeMap::new();
+    for (process, samples) in told.values().flatten().flat_map(|report| &report.ended) {
+        let known = ended.entry(*process).or_insert(samples);
+        if known.len() < samples.len() {
+            *known = samples;
+        }
+    }
+    let all: Vec<&Samples> = live().chain(ended.into_values()).collect();
+    history::sum(&all, until, node_metrics::is_counter)
+}
+
+/// Numbers of ready and unacknowledged messages, each with its rate.
+fn lengths(ready: (u64, f64), unacked: (u64, f64)) -> Value {
+    let lengths =
+        [("messages", ready.0 + unacked.0), ("messages_ready", ready.0), ("messages_unacknowledged", unacked.0)];
+    counted(lengths, |_| vec![ready.1 + unacked.1, ready.1, unacked.1])
+}
+
+/// The sums of a virtual host's queues.
+#[derive(Clone, Copy, Debug, Default)]
+struct OfQueues {
+    /// Ready and unacknowledged messages, and how fast these numbers change.
+    lengths: [(u64, f64); 2],
+    /// Messages published, delivered, delivered without acknowledgement, fetched, redelivered and acknowledged.
+    counts: [(u64, f64); 6],
+    consumers: u64,
+}
+
+impl OfQueues {
+    /// One queue. Publishes are counted at exchanges.
+    fn of(queue: &LocalQueue) -> Self {
+        let QueueStats { delivered, delivered_no_ack, got, redelivered, acked, .. } = &queue.stats;
+        let [delivered, no_ack, got, redelivered, acked] =
+            [delivered, delivered_no_ack, got, redelivered, acked].map(|it| (it.count, it.rate));
+        Self {
+            lengths: [(queue.ready, queue.growth[0]), (queue.unacked, queue.growth[1])],
+            counts: [(0, 0.0), delivered, no_ack, got, redelivered, acked],
+            consumers: queue.consumers.into(),
+        }
+    }
+
+    fn plus(mut self, other: Self) -> Self {
+        let sums = self.lengths.iter_mut().chain(&mut self.counts);
+        sums.zip(other.lengths.into_iter().chain(other.counts))
+            .for_each(|(sum, it)| *sum = (sum.0 + it.0, sum.1 + it.1));
+        Self { consumers: self.consumers + other.consumers, ..self }
+    }
+
+    fn message_stats(&self) -> Value {
+        let [published, delivered, no_ack, got, redelivered, acked] = self.counts;
+        let stats = [
+            ("publish", published),
+            ("deliver", delivered),
+            ("deliver_no_ack", no_ack),
+            ("get", got),
+            ("deliver_get", (delivered.0 + no_ack.0 + got.0, delivered.1 + no_ack.1 + got.1)),
+            ("redeliver", redelivered),
+            ("ack", acked),
+        ];
+        counted(stats.map(|(name, it)| (name, it.0)), |_| stats.map(|(_, it)| it.1).to_vec())
+    }
+}
+
+/// The sums of each virtual host that the user may see.
+async fn per_vhost(api: &Api, user: &User) -> BTreeMap<String, OfQueues> {
+    let led = queues::reports::ask_led(api, &user.authorization, None).await;
+    let published = exchanges::published(api, user).await;
+    let catalog = api.cluster.catalog();
+    let mut sums = BTreeMap::new();
+    for (vhost, _) in catalog.vhosts().filter(|(name, _)| user.sees(&catalog, name)) {
+        let mut sum = OfQueues::default();
+        sum.counts[0] = published.get(vhost).copied().unwrap_or_default();
+        sums.insert(vhost.to_owned(), sum);
+    }
+    for (id, local) in led.values().flatten().flatten() {
+        if let Some(sum) = catalog.queue(QueueId(*id)).and_then(|queue| sums.get_mut(&queue.vhost)) {
+            *sum = sum.plus(OfQueues::of(local));
+        }
+    }
+    sums
+}
+
+/// Numbers and rates of messages in each virtual host that the user may see.
+pub(crate) async fn vhosts(api: &Api, user: &User) -> BTreeMap<String, Map<String, Value>> {
+    let row = |(vhost, sum): (String, OfQueues)| {
+        let mut row = lengths(sum.lengths[0], sum.lengths[1]);
+        row["message_stats"] = sum.message_stats();
+        (vhost, if let Value::Object(row) = row { row } else { Map::new() })
+    };
+    per_vhost(api, user).await.into_iter().map(row).collect()
+}

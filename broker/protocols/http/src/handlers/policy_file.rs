@@ -1,0 +1,167 @@
+//! Policies as a whole: the set in force, why a queue has its plan, and a new set from a file.
+
+use std::path::Path as FilePath;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Query, State as Shared};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use warren_broker::{sites, standby};
+use warren_catalog::policies::Policies;
+use warren_catalog::{Command, Node};
+use warren_http_client::model::{
+    Explanation, HealthView, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText,
+};
+use warren_policy::{Group, Policy, QueueType};
+use warren_service::node_name;
+
+use crate::auth::User;
+use crate::dialect::wants_objects;
+use crate::error::ApiError;
+use crate::handlers::{health, policies, queues};
+use crate::listing::Listing;
+use crate::request::parse_json;
+use crate::state::Api;
+
+/// `GET /api/policies`: RabbitMQ's list, or the set with its revision for clients that ask for
+/// Warren's form.
+pub(crate) async fn list(
+    user: User,
+    api: Shared<Api>,
+    headers: HeaderMap,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    if !wants_objects(&headers) {
+        return policies::list(user, api, list).await;
+    }
+    let catalog = api.0.cluster.catalog();
+    let policies = catalog.policies();
+    let seen = policies.iter().filter(|policy| user.sees(&catalog, &policy.vhost));
+    let view = PoliciesView { revision: policies.revision(), policies: seen.map(warren_policy_file::row).collect() };
+    Ok(Json(view).into_response())
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Vhost {
+    #[serde(default = "default_vhost")]
+    vhost: String,
+}
+
+fn default_vhost() -> String {
+    "/".to_owned()
+}
+
+/// For load balancers: whether this node serves AMQP clients of a vhost. Backups do not, nor does
+/// any node of a drained site.
+pub(crate) async fn is_primary(
+    Shared(api): Shared<Api>,
+    Query(Vhost { vhost }): Query<Vhost>,
+) -> Result<Json<HealthView>, ApiError> {
+    let unavailable = |reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
+    api.cluster.health()?;
+    // A node that is cut off does not learn that another node has become the primary (§6.7).
+    if api.cluster.stats().lease_left == 0 {
+        return Err(unavailable("this node cannot reach a majority of the nodes".to_owned()));
+    }
+    let catalog = api.cluster.catalog();
+    catalog.vhost(&vhost).map_err(|refusal| ApiError::not_found(refusal.to_string()))?;
+    let node = catalog.node_named(api.cluster.name());
+    if node.is_some_and(Node::only_votes) {
+        return Err(unavailable("this node is a witness and serves no clients".to_owned()));
+    }
+    if standby::is_passive(&catalog) {
+        return Err(unavailable(standby::TURNED_AWAY.to_owned()));
+    }
+    let here = node.and_then(|node| catalog.turns_away(&vhost, node.id()));
+    if let Some((group, primary)) = here {
+        let primary = primary.map_or("nobody", |node| node.name.as_str());
+        return Err(unavailable(format!("a backup of policy '{}'; the primary is {primary}", group.policy)));
+    }
+    if let Some(whither) = sites::turned_away(&catalog, api.cluster.configured_name(), &vhost) {
+        return Err(unavailable(whither));
+    }
+    drop(catalog);
+    Ok(Json(health::view(&api)))
+}
+
+/// What a policy file would change if it were applied.
+pub(crate) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<PolicyDiff>, ApiError> {
+    let PolicyText { file, text } = parse_json(&body)?;
+    let wanted = parse(&file, text)?;
+    let catalog = api.cluster.catalog();
+    Ok(Json(warren_policy_file::diff(&catalog, wanted, &|vhost| user.sees(&catalog, vhost))))
+}
+
+/// Makes another node the primary of a primary-backup policy.
+pub(crate) async fn move_primary(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+    let MovePrimary { vhost, policy, node } = parse_json(&body)?;
+    let to = api.cluster.catalog().node_named(&node).map(Node::id);
+    let to = to.ok_or_else(|| ApiError::not_found(format!("no node '{node}'")))?;
+    let group = Group { vhost, policy };
+    api.cluster.propose(&user.name, Command::MovePrimary { group, to, live: api.cluster.live() }).await?;
+    Ok(Json(()))
+}
+
+pub(crate) async fn apply(
+    user: User,
+    Shared(api): Shared<Api>,
+    body: Bytes,
+) -> Result<Json<PoliciesApplied>, ApiError> {
+    let PolicyText { file, text } = parse_json(&body)?;
+    let policies = parse(&file, text)?;
+    let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies).await?;
+    tracing::info!(file, revision = applied.revision, changed = applied.changed, "policies applied over HTTP");
+    Ok(Json(applied))
+}
+
+/// Parses the text of a policy file that a client has read.
+fn parse(file: &str, text: String) -> Result<Vec<Policy>, ApiError> {
+    let parsed = warren_policy_file::parse(FilePath::new(file), text)
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    Ok(parsed.policies)
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Which {
+    vhost: String,
+    queue: String,
+}
+
+pub(crate) async fn explain(
+    user: User,
+    Shared(api): Shared<Api>,
+    Query(which): Query<Which>,
+) -> Result<Json<Explanation>, ApiError> {
+    let catalog = api.cluster.catalog();
+    user.check(&catalog, &which.vhost)?;
+    // An explanation names every policy that it is given, including those of other virtual hosts.
+    let visible = catalog.policies().iter().filter(|policy| user.sees(&catalog, &policy.vhost));
+    let policies = Policies::new(0, visible.cloned().collect());
+    let found = catalog.queue_named(&which.vhost, &which.queue).ok();
+    let Some((_, queue)) = found else {
+        return Ok(Json(warren_policy_file::explain(&policies, &which.vhost, &which.queue, QueueType::default())));
+    };
+    let mut explanation = warren_policy_file::explain_queue(&policies, queue);
+    let names = |nodes: &mut dyn Iterator<Item = warren_replication::types::NodeId>| {
+        nodes.map(|node| node_name(&catalog, node)).collect::<Vec<_>>().join(", ")
+    };
+    let zoned = |node: warren_replication::types::NodeId| {
+        let zone = catalog.node(node).map_or("", |node| node.addresses.zone.as_str());
+        let name = node_name(&catalog, node);
+        if zone.is_empty() { name } else { format!("{name} (zone {zone})") }
+    };
+    let assignment = &queue.assignment;
+    explanation.now = Some(format!(
+        "the queue exists: replicas on {}; in sync on {}; leader {}",
+        assignment.replicas.iter().map(|node| zoned(*node)).collect::<Vec<_>>().join(", "),
+        names(&mut assignment.isr.iter().map(|member| member.node)),
+        assignment.leader.map_or_else(|| "nobody".to_owned(), |leader| node_name(&catalog, leader.node)),
+    ));
+    if let (Some(now), Some(takeover)) = (&mut explanation.now, &queue.takeover) {
+        now.push_str("; ");
+        now.push_str(&queues::says(&catalog, takeover));
+    }
+    Ok(Json(explanation))
+}

@@ -1,0 +1,322 @@
+//! Queues, cluster-wide: the catalog's entry of each queue combined with its leader's report. Every
+//! node reports the queues that it leads at [`LOCAL`]; the node that handles a request merges these
+//! reports. For one page it asks only for the queues on that page.
+//!
+//! - `row.rs`: a queue with Warren's own fields; `rabbitmq.rs`: RabbitMQ's fields
+//! - `reports.rs`: the reports of leaders; `change.rs`: declares, deletes and purges queues
+
+pub(crate) mod change;
+mod rabbitmq;
+pub(crate) mod reports;
+mod row;
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::extract::{Path, State as Shared};
+use axum::http::Uri;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use warren_catalog::{Queue, State};
+use warren_definitions::fields::{Field, Kind, optional};
+use warren_definitions::policies::PolicyIndex;
+use warren_http_client::model::{LocalQueue, LocalQueues};
+use warren_metrics::history::{self, Samples, Span};
+use warren_replication::types::{Process, QueueId};
+use warren_service::node_name;
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::handlers::queues::reports::{LOCAL, Measures, PART, ask_led, measured_here, statuses};
+use crate::handlers::{clients, spans};
+use crate::listing::{Extent, Listing, Page, document};
+use crate::peers::Responses;
+use crate::request::Query;
+use crate::state::Api;
+
+pub(crate) use row::{row, says};
+
+/// Query parameters of lists of queues, besides those of all lists.
+pub(crate) const FILTER: &[Field] = &[
+    optional("vhost", Kind::Text, "only queues of this virtual host"),
+    optional("disable_stats", Kind::Flag, "omit statistics"),
+    optional("enable_queue_totals", Kind::Flag, "with disable_stats: include message counts"),
+];
+
+/// How much is shown of each queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Detail {
+    /// `disable_stats`: only what was declared.
+    no_stats: bool,
+    /// `enable_queue_totals`: the numbers of messages nevertheless.
+    totals: bool,
+}
+
+impl Detail {
+    fn of(query: &Query) -> Self {
+        let no_stats = query.flag("disable_stats");
+        Self { no_stats, totals: no_stats && query.flag("enable_queue_totals") }
+    }
+}
+
+/// Everything that is needed to show queues.
+struct Shown {
+    told: Arc<Responses<LocalQueues>>,
+    /// Ready messages in this node's copies, by queue id, for queues whose leader does not answer.
+    copies: BTreeMap<u64, u64>,
+    outage: Option<String>,
+    live: Vec<Process>,
+    policies: PolicyIndex,
+    detail: Detail,
+}
+
+impl Shown {
+    async fn new(api: &Api, user: &User, only: Option<&[QueueId]>, detail: Detail) -> Self {
+        let told = match detail.no_stats && !detail.totals {
+            true => Arc::default(),
+            false => ask_led(api, &user.authorization, only).await,
+        };
+        let outage = api.cluster.outage();
+        let all_told = outage.is_none() && told.values().all(Result::is_ok);
+        let copies = if all_told { Vec::new() } else { statuses(api, only).await };
+        let copies = copies.into_iter().map(|status| (status.queue.0, status.ready)).collect();
+        let policies = PolicyIndex::of(&api.cluster.catalog());
+        Self { told, copies, outage, live: api.cluster.live(), policies, detail }
+    }
+
+    /// One queue with Warren's own fields and RabbitMQ's.
+    fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
+        let down = self.told.iter().filter(|(_, told)| told.is_err());
+        let down: BTreeSet<String> = down.map(|(node, _)| node_name(catalog, *node)).collect();
+        let row = row::unserved(row(catalog, id, queue, &self.told), &self.copies, self.outage.as_deref(), &down);
+        let mut shown = rabbitmq::declared(catalog, queue, &row, &self.live, &self.policies);
+        if self.detail.no_stats {
+            let keep = ["type", "durable", "auto_delete", "exclusive", "arguments", "node", "policy", "slave_nodes"];
+            let more = ["synchronised_slave_nodes", "members", "online", "leader"];
+            shown.retain(|key, value| {
+                (keep.contains(&key.as_str()) || more.contains(&key.as_str())) && !value.is_null()
+            });
+            let own = json!({"name": row.name, "vhost": row.vhost, "state": "running"});
+            extend(&mut shown, own);
+            if self.detail.totals {
+                let messages = row.ready + row.unacked;
+                extend(
+                    &mut shown,
+                    json!({"messages": messages, "messages_ready": row.ready, "messages_unacknowledged": row.unacked}),
+                );
+            }
+            return shown;
+        }
+        let local = queue.assignment.leader.and_then(|leader| self.told.get(&leader.node)?.as_ref().ok()?.get(&id.0));
+        shown.extend(rabbitmq::counts(&row, local.unwrap_or(&LocalQueue::default())));
+        // Text and numbers can always be written as JSON.
+        extend(&mut shown, serde_json::to_value(&row).unwrap_or_default());
+        shown
+    }
+}
+
+fn extend(map: &mut Map<String, Value>, with: Value) {
+    if let Value::Object(with) = with {
+        map.extend(with);
+    }
+}
+
+/// `GET /api/queues`. With `name` and without `page`, returns the queue of that name in each vhost,
+/// including waiting rooms: the internal queues that hold delayed messages.
+pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let vhost = query.text("vhost").map(str::to_owned);
+    if let (Some(name), None) = (query.text("name"), &list.page) {
+        let ids: Vec<QueueId> = {
+            let catalog = api.cluster.catalog();
+            let seen = |id: &QueueId| catalog.queue(*id).is_some_and(|queue| user.sees(&catalog, &queue.vhost));
+            named(&catalog, vhost.as_ref(), name).into_iter().filter(seen).collect()
+        };
+        return Ok(list.whole(rows(&api, &user, &ids, Detail::of(&query)).await));
+    }
+    if uri.query().is_none() && user.is_monitor() {
+        let whole = async { everything(&api, &user, None, Detail::default(), &list).await };
+        return Ok(document(api.listings.all.get(whole).await));
+    }
+    answer(&api, &user, vhost.as_deref(), &query, &list).await
+}
+
+/// `GET /api/queues/{vhost}`.
+pub(crate) async fn of_vhost(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(vhost): Path<String>,
+    uri: Uri,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    answer(&api, &user, Some(&vhost), &Query::parse(uri.query()), &list).await
+}
+
+async fn answer(
+    api: &Api,
+    user: &User,
+    vhost: Option<&str>,
+    query: &Query,
+    list: &Listing,
+) -> Result<Response, ApiError> {
+    let detail = Detail::of(query);
+    match &list.page {
+        Some(page) => on_page(api, user, vhost, detail, list, page).await,
+        None if list.sort.is_some() || list.reverse => {
+            let ids = seen(api, user, vhost, |_| true);
+            list.answer(rows(api, user, &ids, detail).await)
+        }
+        None => Ok(document(everything(api, user, vhost, detail, list).await)),
+    }
+}
+
+/// The queues that the user may see, sorted by vhost and name, including waiting rooms of delayed
+/// messages.
+fn seen(api: &Api, user: &User, vhost: Option<&str>, is_wanted: impl Fn(&str) -> bool) -> Vec<QueueId> {
+    let catalog = api.cluster.catalog();
+    let vhosts = catalog.vhosts().filter(|(name, _)| vhost.is_none_or(|vhost| vhost == *name));
+    let mut ids = Vec::new();
+    for (_, vhost) in vhosts.filter(|(name, _)| user.sees(&catalog, name)) {
+        let rooms = vhost.exchanges.values().filter_map(|exchange| exchange.waiting_room);
+        let rooms = rooms.filter_map(|id| Some((catalog.queue(id)?.name.as_str(), id)));
+        let queues = vhost.queues.iter().map(|(name, id)| (name.as_str(), *id)).chain(rooms);
+        let mut found: Vec<(&str, QueueId)> = queues.filter(|(name, _)| is_wanted(name)).collect();
+        found.sort_unstable();
+        ids.extend(found.into_iter().map(|(_, id)| id));
+    }
+    ids
+}
+
+/// Returns one page. Leaders are asked only for the sort key of all queues, and for full details of
+/// the queues on the page.
+async fn on_page(
+    api: &Api,
+    user: &User,
+    vhost: Option<&str>,
+    detail: Detail,
+    list: &Listing,
+    page: &Page,
+) -> Result<Response, ApiError> {
+    let total = seen(api, user, vhost, |_| true).len();
+    let mut ids = seen(api, user, vhost, |name| page.is_for(name));
+    let is_natural = |key: &str| ["name", "vhost"].contains(&key);
+    if let Some(key) = list.sort.as_deref().filter(|key| !is_natural(key)) {
+        // Sorting by any other key needs the full details of all queues.
+        let Some(measure) = rabbitmq::measure(key) else {
+            return list.answer(rows(api, user, &ids, detail).await);
+        };
+        let path = format!("{LOCAL}?measure={key}");
+        let told = api.peers.get_all(&user.authorization, &path, measured_here(api, measure)).await;
+        let measures: Measures = told.into_values().filter_map(Result::ok).flatten().collect();
+        let of = |id: &QueueId| measures.get(&id.0).copied().unwrap_or_default();
+        ids.sort_by(|a, b| of(a).partial_cmp(&of(b)).unwrap_or(Ordering::Equal));
+    } else if list.sort.as_deref() == Some("name") {
+        let catalog = api.cluster.catalog();
+        ids.sort_by_key(|id| catalog.queue(*id).map(|queue| queue.name.clone()));
+    }
+    if list.reverse {
+        ids.reverse();
+    }
+    let Extent { from, to } = page.extent(ids.len())?;
+    let rows = rows(api, user, &ids[from..to], detail).await;
+    Ok(list.paged(page, total, ids.len(), rows))
+}
+
+/// The rows of these queues, in this order.
+async fn rows(api: &Api, user: &User, ids: &[QueueId], detail: Detail) -> Vec<Value> {
+    let shown = Shown::new(api, user, Some(ids), detail).await;
+    let catalog = api.cluster.catalog();
+    let known = ids.iter().filter_map(|id| Some((*id, catalog.queue(*id)?)));
+    known.map(|(id, queue)| Value::Object(shown.show(&catalog, id, queue))).collect()
+}
+
+/// All queues that the user may see, sorted by vhost and name, as JSON. The catalog is locked for
+/// [`PART`] queues at a time.
+async fn everything(api: &Api, user: &User, vhost: Option<&str>, detail: Detail, list: &Listing) -> Bytes {
+    let shown = Shown::new(api, user, None, detail).await;
+    let ids = seen(api, user, vhost, |_| true);
+    let mut text = b"[".to_vec();
+    for part in ids.chunks(PART) {
+        {
+            let catalog = api.cluster.catalog();
+            for (id, queue) in part.iter().filter_map(|id| Some((*id, catalog.queue(*id)?))) {
+                if text.len() > 1 {
+                    text.push(b',');
+                }
+                list.write(&mut text, Value::Object(shown.show(&catalog, id, queue)));
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    text.push(b']');
+    text.into()
+}
+
+/// The queues with this name, by vhost, including waiting rooms of delayed messages.
+fn named(catalog: &State, vhost: Option<&String>, name: &str) -> Vec<QueueId> {
+    let mut found = Vec::new();
+    for (vhost, of_vhost) in catalog.vhosts().filter(|(known, _)| vhost.is_none_or(|vhost| vhost == known)) {
+        found.extend(catalog.queue_named(vhost, name).map(|(id, _)| id));
+        let rooms = of_vhost.exchanges.values().filter_map(|exchange| exchange.waiting_room);
+        found.extend(rooms.filter(|room| catalog.queue(*room).is_some_and(|queue| queue.name == name)));
+    }
+    found
+}
+
+/// Asks a queue's leader for samples of its counters.
+async fn samples(api: &Api, user: &User, queue: QueueId, span: Span) -> Samples {
+    let leader = api.cluster.catalog().queue(queue).and_then(|queue| queue.assignment.leader);
+    let Some(leader) = leader else { return Samples::new() };
+    let path = format!("{LOCAL}?samples={}&samples_age={}&samples_incr={}", queue.0, span.age, span.incr);
+    let paths = [(leader.node, path)].into_iter().collect();
+    let here = async { api.metrics.sampler.samples(queue, span) };
+    api.peers.get_each(&user.authorization, paths, here).await.into_values().find_map(Result::ok).unwrap_or_default()
+}
+
+/// Adds samples to the fields that have them in RabbitMQ. Their counters are in the sampler's
+/// order.
+fn sampled(row: &mut Map<String, Value>, samples: &Samples, is_lengths: bool) {
+    if is_lengths {
+        for (nth, name) in ["messages_ready_details", "messages_unacknowledged_details"].into_iter().enumerate() {
+            row.get_mut(name).into_iter().for_each(|details| history::add_details(details, samples, nth));
+        }
+        let whole = samples.iter().map(|(at, counts)| (*at, vec![counts.iter().take(2).sum()])).collect();
+        row.get_mut("messages_details").into_iter().for_each(|details| history::add_details(details, &whole, 0));
+    } else if let Some(stats) = row.get_mut("message_stats") {
+        for (nth, name) in [(2, "publish"), (3, "deliver_get"), (6, "get"), (8, "redeliver"), (9, "ack")] {
+            history::add_details(&mut stats[format!("{name}_details")], samples, nth);
+        }
+    }
+}
+
+/// `GET /api/queues/{vhost}/{name}`: a queue with its consumers.
+pub(crate) async fn one(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    uri: Uri,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    let id = {
+        let catalog = api.cluster.catalog();
+        catalog.queue_named(&vhost, &name).map_err(|refusal| ApiError::missing(refusal.to_string()))?.0
+    };
+    let detail = Detail::of(&Query::parse(uri.query()));
+    let row = rows(&api, &user, &[id], detail).await.pop();
+    let Some(Value::Object(mut row)) = row else {
+        return Err(ApiError::missing(format!("no queue '{name}' in vhost '{vhost}'")));
+    };
+    let query = Query::parse(uri.query());
+    for (name, is_lengths) in [("lengths", true), ("msg_rates", false)] {
+        if let Some(span) = spans::parse(&query, name)? {
+            sampled(&mut row, &samples(&api, &user, id, span).await, is_lengths);
+        }
+    }
+    if !detail.no_stats {
+        let consumers = clients::consumers_of(&api, &user, id).await;
+        extend(&mut row, json!({"consumer_details": consumers, "incoming": [], "deliveries": []}));
+    }
+    Ok(list.one(Value::Object(row)).into_response())
+}

@@ -1,0 +1,63 @@
+//! Moves dead letters back from a parking queue.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State as Shared};
+use warren_broker::redrive::{Redrive, Redriven, run};
+use warren_catalog::Refusal;
+use warren_definitions::fields::{Body, Field, Kind, optional};
+use warren_http_client::model::RedriveRow;
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::handlers::messages::{gone, queue, refused};
+use crate::state::Api;
+
+/// Fields of the body.
+pub(crate) const REDRIVE: &[Field] = &[
+    optional("to", Kind::Text, "the destination queue; default: the queue that first dead-lettered each message"),
+    optional("count", Kind::Number, "the maximum number of messages"),
+];
+
+/// A request takes no more messages after this time, so that its client gets an answer.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// How much longer the messages under way may take. A publish without an answer fails before.
+const REST: Duration = Duration::from_secs(35);
+
+pub(crate) async fn redrive(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path((vhost, name)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Result<Json<RedriveRow>, ApiError> {
+    let body = Body::read(&bytes, REDRIVE)?;
+    let most = match body.number("count") {
+        None => u64::MAX,
+        Some(count) => u64::try_from(count).map_err(|_| ApiError::bad_request("`count` must not be negative"))?,
+    };
+    let from = queue(&api, &user, &vhost, &name)?;
+    let to = body.text("to").map(str::to_owned);
+    let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: PATIENCE };
+    redrive.check(&*api.cluster).map_err(refused)?;
+    {
+        let catalog = api.cluster.catalog();
+        if let Some(to) = &redrive.to {
+            let found = catalog.queue_named(&vhost, to);
+            let (target, _) =
+                found.map_err(|missing: Refusal| ApiError::not_found(format!("NOT_FOUND - {missing}")))?;
+            if target == from {
+                return Err(ApiError::bad_request(format!("the messages are already in queue '{to}'")));
+            }
+        }
+    }
+    let late = |_| {
+        ApiError::unavailable(
+            "timed out waiting for a queue, which may have no leader; the remaining messages were not moved",
+        )
+    };
+    let done = tokio::time::timeout(PATIENCE + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
+    let Redriven { moved, left, more } = done.map_err(gone)?;
+    Ok(Json(RedriveRow { moved, left, more }))
+}

@@ -1,0 +1,114 @@
+//! Routes for standby sites.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State as Shared;
+use bytes::Bytes;
+use warren_definitions::fields::{Field, Kind, optional, required};
+use warren_http_client::model::{StandbyLag, StandbyView};
+use warren_replication::types::NodeId;
+use warren_service::{BoxFuture, PeerError};
+use warren_standby::{Report, TakeOver};
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::request::parse_json;
+use crate::state::Api;
+
+/// The path at which a node reports its progress.
+pub(crate) const LOCAL: &str = "/api/local/standby";
+/// The path at which a node reads the changes of the queues that it leads.
+pub(crate) const LOCAL_CHANGES: &str = "/api/local/standby/changes";
+
+pub(crate) const FOLLOW: &[Field] = &[
+    required("nodes", Kind::Texts, "the HTTP addresses of the active site's nodes"),
+    required("username", Kind::Text, "an administrator of the active site"),
+    required("password", Kind::Text, "that user's password"),
+    optional("authorities", Kind::Text, "a file on every node with the CA certificates of both sites"),
+    optional("discard", Kind::Flag, "whether this site's existing queues may be deleted"),
+    optional("own_policies", Kind::Flag, "whether each site keeps its own policies"),
+];
+pub(crate) const FORCE: &[Field] =
+    &[optional("force", Kind::Flag, "take over without the other site; messages that only it has are lost")];
+
+/// Sends the service's requests to other nodes with the user's credentials.
+struct Forwarder {
+    api: Api,
+    authorization: String,
+}
+
+impl Forwarder {
+    fn new(api: &Api, user: &User) -> Arc<Self> {
+        Arc::new(Self { api: api.clone(), authorization: user.authorization.clone() })
+    }
+}
+
+impl warren_standby::Peers for Forwarder {
+    fn changes(&self, node: NodeId, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PeerError>> {
+        let mut chunks = self.api.peers.stream(&self.authorization, node, LOCAL_CHANGES, request);
+        Box::pin(async move {
+            let mut response = Vec::new();
+            while let Some(chunk) = chunks.recv().await {
+                response.extend_from_slice(&chunk?);
+            }
+            Ok(response)
+        })
+    }
+
+    fn reports(&self) -> BoxFuture<'_, Vec<Report>> {
+        Box::pin(async {
+            let responses = self.api.peers.get_all(&self.authorization, LOCAL, async { self.api.standby.report() });
+            responses.await.into_values().flatten().collect()
+        })
+    }
+}
+
+pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<StandbyView> {
+    Json(api.standby.status(&*Forwarder::new(&api, &user)).await)
+}
+
+pub(crate) async fn local(Shared(api): Shared<Api>) -> Json<Report> {
+    Json(api.standby.report())
+}
+
+pub(crate) async fn follow(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+    Ok(Json(api.standby.follow(parse_json(&body)?, &user.name).await?))
+}
+
+pub(crate) async fn detach(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+    Ok(Json(api.standby.detach(&user.name).await?))
+}
+
+pub(crate) async fn step_down(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+    Ok(Json(api.standby.step_down(parse_json(&body)?, &user.name).await?))
+}
+
+pub(crate) async fn resume(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+    Ok(Json(api.standby.resume(&user.name).await?))
+}
+
+pub(crate) async fn take_over(
+    user: User,
+    Shared(api): Shared<Api>,
+    body: Bytes,
+) -> Result<Json<Option<StandbyLag>>, ApiError> {
+    let request = if body.is_empty() { TakeOver::default() } else { parse_json(&body)? };
+    Ok(Json(api.standby.take_over(request, &user.name, Forwarder::new(&api, &user)).await?))
+}
+
+pub(crate) async fn give_back(Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+    Ok(Json(api.standby.give_back().await?))
+}
+
+pub(crate) async fn definitions(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+    Ok(api.standby.definitions(&body)?)
+}
+
+pub(crate) async fn changes(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+    Ok(api.standby.changes(&body, Forwarder::new(&api, &user)).await?)
+}
+
+pub(crate) async fn local_changes(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+    Ok(api.standby.local_changes(&body).await?)
+}

@@ -1,0 +1,186 @@
+//! Users.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State as Shared};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde_json::{Value, json};
+use warren_broker::hashes;
+use warren_broker::passwords::hash;
+use warren_catalog::{Command, Permissions, TopicPermissions, User as Known};
+use warren_definitions::fields::{Body, Field, Kind, required};
+use warren_definitions::{limits, permissions, users};
+use warren_http_client::model::{PermissionsView, TopicsView, UserRow};
+
+use crate::auth::User;
+use crate::error::ApiError;
+use crate::listing::Listing;
+use crate::state::Api;
+
+/// Fields of the body that deletes several users.
+pub(crate) const DELETE: &[Field] = &[required("users", Kind::List, "their names")];
+
+/// One user, with Warren's own fields and RabbitMQ's.
+fn row(name: &str, user: &Known) -> Value {
+    let permissions = user.permissions.iter().map(|(vhost, may)| {
+        let [configure, write, read] = [&may.configure, &may.write, &may.read].map(|may| may.source().to_owned());
+        (vhost.clone(), PermissionsView { configure, write, read })
+    });
+    let view = |may: &TopicPermissions| TopicsView { write: may.write.clone(), read: may.read.clone() };
+    let row = UserRow {
+        name: name.to_owned(),
+        tags: user.tags.iter().cloned().collect(),
+        permissions: permissions.collect(),
+        topics: user
+            .topics
+            .iter()
+            .map(|(vhost, exchanges)| {
+                (vhost.clone(), exchanges.iter().map(|(exchange, may)| (exchange.clone(), view(may))).collect())
+            })
+            .collect::<BTreeMap<_, _>>(),
+        limits: limits::of_user(&user.limits),
+    };
+    let (password_hash, algorithm) = hashes::show(&user.password_hash);
+    // Text and numbers can always be written as JSON.
+    let mut row = serde_json::to_value(row).unwrap_or_default();
+    row["password_hash"] = password_hash.into();
+    row["hashing_algorithm"] = algorithm.into();
+    row
+}
+
+fn rows(api: &Api, wanted: impl Fn(&Known) -> bool) -> Vec<Value> {
+    let catalog = api.cluster.catalog();
+    catalog.users().filter(|(_, user)| wanted(user)).map(|(name, user)| row(name, user)).collect()
+}
+
+/// Users with the tag `monitoring` see the list without password hashes. RabbitMQ does not show it
+/// to them.
+pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    let mut rows = rows(&api, |_| true);
+    // The dialect of 0.1.0 admits every management user.
+    rows.retain(|row| user.is_monitor() || row["name"] == user.name.as_str());
+    if !user.is_administrator() {
+        let hidden = ["password_hash", "hashing_algorithm"];
+        rows.iter_mut().filter_map(Value::as_object_mut).for_each(|row| row.retain(|key, _| !hidden.contains(&&**key)));
+    }
+    list.answer(rows)
+}
+
+pub(crate) async fn without_permissions(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+    list.answer(rows(&api, |user| user.permissions.is_empty()))
+}
+
+pub(crate) async fn one(
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+    list: Listing,
+) -> Result<Response, ApiError> {
+    let catalog = api.cluster.catalog();
+    let user = catalog.user(&name).ok_or_else(|| ApiError::missing(format!("no user '{name}'")))?;
+    Ok(list.one(row(&name, user)))
+}
+
+pub(crate) async fn whoami(user: User) -> Json<Value> {
+    Json(json!({"name": user.name, "tags": user.tags, "is_internal_user": user.is_internal()}))
+}
+
+pub(crate) async fn put(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+    bytes: Bytes,
+) -> Result<StatusCode, ApiError> {
+    let body = Body::read(&bytes, users::FIELDS)?;
+    if body.has("create") {
+        let is_there = api.cluster.catalog().user(&name).is_some();
+        match (is_there, body.flag("create")) {
+            (true, true) => {
+                return Err(ApiError::new(StatusCode::CONFLICT, "exists", format!("user '{name}' exists already")));
+            }
+            (false, false) => return Err(ApiError::not_found(format!("no user '{name}'"))),
+            _ => {}
+        }
+    } else if body.texts("tags").is_none() {
+        return Err(ApiError::bad_request("tags_not_present"));
+    }
+    let is_new = make(&api, &user.name, &name, &body).await?;
+    Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
+}
+
+/// Creates or changes a user, and returns whether it is new.
+pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result<bool, ApiError> {
+    let known = api.cluster.catalog().user(name).cloned();
+    // A request without a password keeps the old one in Warren's form, and removes it in
+    // RabbitMQ's.
+    let keeps = body.has("create");
+    let password_hash = match (body.text("password"), body.text("password_hash")) {
+        (Some(_), Some(_)) => return Err(ApiError::bad_request("both_password_and_password_hash_are_provided")),
+        (Some(password), None) => {
+            hash(password.to_owned()).await.map_err(|error| ApiError::bad_request(error.to_string()))?
+        }
+        (None, Some(hash)) => {
+            let kept = hashes::keep(hash, body.text("hashing_algorithm"));
+            kept.map_err(|error| ApiError::bad_request(error.to_string()))?
+        }
+        (None, None) => match &known {
+            Some(user) if keeps => user.password_hash.clone(),
+            None if keeps => return Err(ApiError::bad_request("a new user needs a password")),
+            _ => String::new(),
+        },
+    };
+    let tags: BTreeSet<String> = match body.texts("tags") {
+        Some(tags) => tags.into_iter().collect(),
+        None => known.as_ref().map(|user| user.tags.clone()).unwrap_or_default(),
+    };
+    // Everything is checked before anything is changed.
+    let mut wanted = known.as_ref().map(|user| user.limits).unwrap_or_default();
+    limits::amend_user(&body.object("limits"), &mut wanted)?;
+    let mut permitted = Vec::new();
+    for (vhost, may) in body.object("permissions") {
+        let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions must be objects")) };
+        permitted.push((vhost, permissions::read(&Body::of(may, permissions::FIELDS)?)?));
+    }
+    api.cluster.propose(by, Command::PutUser { name: name.to_owned(), password_hash, tags }).await?;
+    if known.as_ref().map(|user| user.limits).unwrap_or_default() != wanted {
+        api.cluster.propose(by, Command::LimitUser { name: name.to_owned(), limits: wanted }).await?;
+    }
+    if known.is_none() {
+        for (vhost, permissions) in permitted {
+            permit(api, by, name, vhost, permissions).await?;
+        }
+    }
+    Ok(known.is_none())
+}
+
+async fn permit(api: &Api, by: &str, user: &str, vhost: String, permissions: Permissions) -> Result<(), ApiError> {
+    api.cluster.propose(by, Command::SetPermissions { user: user.to_owned(), vhost, permissions }).await?;
+    Ok(())
+}
+
+pub(crate) async fn delete(
+    user: User,
+    Shared(api): Shared<Api>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    if api.cluster.catalog().user(&name).is_none() {
+        return Err(ApiError::missing(format!("no user '{name}'")));
+    }
+    api.cluster.propose(&user.name, Command::DeleteUser { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Deletes all of these users, or none if one of them does not exist.
+pub(crate) async fn delete_several(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<StatusCode, ApiError> {
+    let users = Body::read(&bytes, DELETE)?.texts("users").unwrap_or_default();
+    let unknown = users.iter().find(|name| api.cluster.catalog().user(name).is_none());
+    if let Some(unknown) = unknown {
+        return Err(ApiError::bad_request(format!("no_such_user: {unknown}")));
+    }
+    for name in users {
+        api.cluster.propose(&user.name, Command::DeleteUser { name }).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,312 @@
+//! Requests to other nodes, for responses about the whole cluster. Each node reports on itself below
+//! [`PREFIX`]. The node that handles a request merges the reports, and names the nodes that did not answer.
+//!
+//! The requests carry the user's credentials, so they use the replication port, which is encrypted if the
+//! cluster has a secret. Only nodes of earlier versions are asked at their HTTP address.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{Method, header};
+use axum::response::Response;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tonic::transport::{Channel, Endpoint};
+use tower::ServiceExt;
+use warren_http_client::IDLE_TIMEOUT;
+use warren_replication::types::NodeId;
+use warren_service::{Cluster, PeerError};
+use warren_trust::{Trust, dialer};
+
+/// Paths with this prefix are for the other nodes.
+pub(crate) const PREFIX: &str = "/api/local/";
+
+/// The path at which a node reports the links that it runs.
+pub(crate) const LINKS: &str = "/api/local/links";
+/// The path at which a node reports the queues that it leads.
+pub(crate) const QUEUES: &str = "/api/local/queues";
+
+/// How long to wait for another node's response.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How many chunks of a streamed response may wait.
+const BUFFERED_CHUNKS: usize = 16;
+
+/// How much of one response another node may send ahead. Further answers have room beside it.
+const WINDOW: u32 = 1 << 20;
+
+/// The header that every response of a gRPC server has, and no other response.
+const GRPC_HEADER: &str = "grpc-status";
+
+/// The response of each node.
+pub(crate) type Responses<T> = BTreeMap<NodeId, Result<T, PeerError>>;
+
+/// The connections to the other nodes, which stay open.
+#[derive(Debug)]
+struct Connections {
+    trust: Trust,
+    /// By address.
+    channels: Mutex<HashMap<String, Channel>>,
+    /// The client for nodes of earlier versions.
+    earlier: ureq::Agent,
+}
+
+/// The addresses of a node.
+struct Target {
+    node: NodeId,
+    peer: String,
+    http: String,
+}
+
+/// The client for the other nodes of the cluster.
+pub(crate) struct Peers {
+    cluster: Arc<dyn Cluster>,
+    connections: Arc<Connections>,
+}
+
+impl Peers {
+    pub(crate) fn new(cluster: Arc<dyn Cluster>, trust: Trust) -> Self {
+        Self { cluster, connections: Arc::new(Connections::new(trust)) }
+    }
+
+    /// Sends a `GET` request for this path to all live nodes concurrently. `local` is this node's
+    /// response.
+    pub(crate) async fn get_all<T: DeserializeOwned + Send + 'static>(
+        &self,
+        authorization: &str,
+        path: &str,
+        local: impl Future<Output = T>,
+    ) -> Responses<T> {
+        self.send_all(authorization, Method::GET, path, local).await
+    }
+
+    /// Sends a request with any method to all live nodes concurrently, and collects their answers.
+    pub(crate) async fn send_all<T: DeserializeOwned + Send + 'static>(
+        &self,
+        authorization: &str,
+        method: Method,
+        path: &str,
+        local: impl Future<Output = T>,
+    ) -> Responses<T> {
+        let all: Vec<NodeId> = self.cluster.catalog().nodes().map(|node| node.id()).collect();
+        let paths = all.into_iter().map(|node| (node, path.to_owned())).collect();
+        self.send_each(authorization, method, paths, local).await
+    }
+
+    /// Sends a `GET` request to each of these nodes concurrently, each with its own path.
+    pub(crate) async fn get_each<T: DeserializeOwned + Send + 'static>(
+        &self,
+        authorization: &str,
+        paths: BTreeMap<NodeId, String>,
+        local: impl Future<Output = T>,
+    ) -> Responses<T> {
+        self.send_each(authorization, Method::GET, paths, local).await
+    }
+
+    /// Sends a `POST` request to another node, and streams its response. If the response
+    /// breaks off, the last item is the error.
+    pub(crate) fn stream(
+        &self,
+        authorization: &str,
+        node: NodeId,
+        path: &'static str,
+        body: Vec<u8>,
+    ) -> mpsc::Receiver<Result<Bytes, PeerError>> {
+        let (to, chunks) = mpsc::channel(BUFFERED_CHUNKS);
+        let address = self.cluster.catalog().node(node).map(|node| node.addresses.peer.clone()).unwrap_or_default();
+        let (nodes, authorization) = (Arc::clone(&self.connections), authorization.to_owned());
+        tokio::spawn(async move {
+            if let Err(error) = nodes.forward(&address, path, &authorization, body, &to).await {
+                // This fails only if the receiver has gone.
+                let _ = to.send(Err(error)).await;
+            }
+        });
+        chunks
+    }
+
+    async fn send_each<T: DeserializeOwned + Send + 'static>(
+        &self,
+        authorization: &str,
+        method: Method,
+        paths: BTreeMap<NodeId, String>,
+        local: impl Future<Output = T>,
+    ) -> Responses<T> {
+        let mut others = Vec::new();
+        let mut responses = Responses::<T>::new();
+        let mut here = None;
+        {
+            let catalog = self.cluster.catalog();
+            let live = self.cluster.live();
+            for (node, path) in paths {
+                let Some(known) = catalog.node(node) else { continue };
+                if known.name == self.cluster.name() {
+                    here = Some(node);
+                } else if live.iter().any(|process| process.node == node) {
+                    let (peer, http) = (known.addresses.peer.clone(), known.addresses.http.clone());
+                    others.push((Target { node, peer, http }, path));
+                } else {
+                    responses.insert(node, Err(PeerError::Down));
+                }
+            }
+        }
+        let mut requests = JoinSet::new();
+        for (target, path) in others {
+            let (nodes, authorization, method) =
+                (Arc::clone(&self.connections), authorization.to_owned(), method.clone());
+            requests.spawn(async move {
+                let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
+                (target.node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
+            });
+        }
+        if let Some(here) = here {
+            responses.insert(here, Ok(local.await));
+        }
+        while let Some(response) = requests.join_next().await {
+            if let Ok((node, response)) = response {
+                responses.insert(node, response);
+            }
+        }
+        responses
+    }
+
+    /// The round-trip time to a node; `None` if it does not answer within `limit`.
+    pub(crate) async fn latency(&self, address: &str, limit: Duration) -> Option<Duration> {
+        // Every version answers this, if only that it does not know the path.
+        let ask = async || self.connections.send(address, Method::GET, "/", "", Vec::new()).await.ok().map(drop);
+        let twice = async {
+            // The first request may have to connect.
+            ask().await?;
+            let asked = Instant::now();
+            ask().await.map(|()| asked.elapsed())
+        };
+        timeout(limit, twice).await.ok().flatten()
+    }
+}
+
+fn failed(error: &dyn std::fmt::Display) -> PeerError {
+    PeerError::Failed(error.to_string())
+}
+
+impl Connections {
+    fn new(trust: Trust) -> Self {
+        let earlier = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).build();
+        Self { trust, channels: Mutex::default(), earlier: earlier.new_agent() }
+    }
+
+    async fn request<T: DeserializeOwned + Send + 'static>(
+        &self,
+        target: &Target,
+        method: Method,
+        path: String,
+        authorization: String,
+    ) -> Result<T, PeerError> {
+        let response = self.send(&target.peer, method.clone(), &path, &authorization, Vec::new()).await?;
+        if response.headers().contains_key(GRPC_HEADER) {
+            return self.request_over_http(&target.http, method, path, authorization).await;
+        }
+        let status = response.status();
+        let body = to_bytes(response.into_body(), usize::MAX).await;
+        let body = body.map_err(|error| failed(&error))?;
+        match status.is_success() {
+            true => serde_json::from_slice(&body).map_err(|error| failed(&error)),
+            false => Err(failed(&format_args!("status {status}"))),
+        }
+    }
+
+    /// Sends a request over the connection to a node. The body of the response is still to come.
+    async fn send(
+        &self,
+        address: &str,
+        method: Method,
+        path: &str,
+        authorization: &str,
+        body: Vec<u8>,
+    ) -> Result<Response, PeerError> {
+        let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, authorization);
+        let request = request.header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(tonic::body::Body::new(Body::from(body))).map_err(|error| failed(&error))?;
+        let response = self.channel(address)?.oneshot(request).await.map_err(|error| failed(&error))?;
+        Ok(response.map(Body::new))
+    }
+
+    /// Forwards the response to a `POST` request, until it ends or the receiver has gone.
+    async fn forward(
+        &self,
+        address: &str,
+        path: &str,
+        authorization: &str,
+        body: Vec<u8>,
+        to: &mpsc::Sender<Result<Bytes, PeerError>>,
+    ) -> Result<(), PeerError> {
+        let response = timeout(TIMEOUT, self.send(address, Method::POST, path, authorization, body)).await;
+        let response = response.map_err(|_| PeerError::Timeout(TIMEOUT))??;
+        if response.headers().contains_key(GRPC_HEADER) {
+            return Err(PeerError::Unsupported);
+        }
+        if !response.status().is_success() {
+            return Err(failed(&format_args!("status {}", response.status())));
+        }
+        let mut chunks = response.into_body().into_data_stream();
+        while let Some(chunk) =
+            timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(|_| PeerError::Timeout(IDLE_TIMEOUT))?
+        {
+            if to.send(Ok(chunk.map_err(|error| failed(&error))?)).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// A connection is made when it is first used, and again when it broke.
+    fn channel(&self, address: &str) -> Result<Channel, PeerError> {
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| failed(&error))?;
+        let channel = endpoint
+            .connect_timeout(TIMEOUT)
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(4 * WINDOW)
+            .connect_with_connector_lazy(dialer(&self.trust));
+        channels.insert(address.to_owned(), channel.clone());
+        Ok(channel)
+    }
+
+    async fn request_over_http<T: DeserializeOwned + Send + 'static>(
+        &self,
+        address: &str,
+        method: Method,
+        path: String,
+        authorization: String,
+    ) -> Result<T, PeerError> {
+        let (agent, uri) = (self.earlier.clone(), format!("http://{address}{path}"));
+        let asked = tokio::task::spawn_blocking(move || {
+            let request = Request::builder().method(method).uri(uri).header("authorization", authorization);
+            let request = request.body(()).map_err(|error| failed(&error))?;
+            let mut response = agent.run(request).map_err(|error| failed(&error))?;
+            response.body_mut().with_config().limit(u64::MAX).read_json().map_err(|error| failed(&error))
+        });
+        asked.await.map_err(|error| failed(&error))?
+    }
+}
+
+/// Marks a request that has arrived on the listener for other nodes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FromPeer;
+
+/// Whether a request for a route below [`PREFIX`] comes from another node. Nodes of release 0.1.0 use
+/// two of these routes at the HTTP address, so that is accepted until all of them are upgraded.
+pub(crate) fn is_from_node(cluster: &dyn Cluster, route: &str, parts: &Parts) -> bool {
+    parts.extensions.get::<FromPeer>().is_some()
+        || parts.method.is_safe() && [LINKS, QUEUES].contains(&route) && cluster.catalog().version() == 0
+}

@@ -1,0 +1,120 @@
+//! Serves the API on the node's listeners.
+
+use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::from_fn;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Router, ServiceExt};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::service::Routes;
+use tower::ServiceExt as _;
+use tower::util::MapRequest;
+use warren_trust::{Peer, Trust};
+
+use crate::error::ApiError;
+use crate::handlers::{health, page};
+use crate::listener::proxies::Proxies;
+use crate::listener::{Caller, Encryption, admit, connections};
+use crate::peers::{FromPeer, PREFIX};
+use crate::routes;
+use crate::state::{Api, Services, Settings};
+
+/// The connection limit while the node starts.
+const WHILE_STARTING: usize = 8;
+
+/// The connection limit of the metrics listener.
+const SCRAPERS: usize = 8;
+
+/// Answers requests while the node reads its data directory, until the task is dropped. Only
+/// `/health/live` succeeds. `waits` holds the reason while the node cannot read the directory.
+///
+/// # Errors
+/// If the listener fails.
+pub async fn starting(
+    node: String,
+    waits: watch::Receiver<Option<String>>,
+    listener: TcpListener,
+    encryption: Option<Encryption>,
+) -> std::io::Result<()> {
+    let not_yet = async move || {
+        let reason = match &*waits.borrow() {
+            None => format!("{node} is starting: reading its data directory"),
+            Some(why) => format!("{node} cannot read its data directory yet: {why}"),
+        };
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
+    };
+    // A client that reused the connection would keep getting this answer after the start.
+    let close = async |mut response: Response| {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        response
+    };
+    let router = Router::new()
+        .route("/health/live", get(health::live))
+        // The page shows the progress, and continues when the node has started.
+        .route("/", get(page::show_alone))
+        .merge(page::files())
+        .fallback(not_yet)
+        .layer(from_fn(admit))
+        .layer(axum::middleware::map_response(close));
+    let service = router.into_make_service_with_connect_info::<Caller>();
+    axum::serve(connections(listener, WHILE_STARTING, encryption), service).await
+}
+
+/// The API of a running node. Clones share their state.
+#[derive(Clone)]
+pub struct Server(Api);
+
+impl Server {
+    /// Creates the API. `trust` authenticates the other nodes of the cluster.
+    #[must_use]
+    pub fn new(services: Services, settings: Settings, trust: Trust) -> Self {
+        Self(Api::new(services, settings, trust))
+    }
+
+    /// Serves clients until the task is dropped. `metrics` is an additional listener for scrapers only.
+    ///
+    /// # Errors
+    /// If a listener fails.
+    pub async fn serve(
+        self,
+        listener: TcpListener,
+        metrics: Option<TcpListener>,
+        max_connections: usize,
+        encryption: Option<Encryption>,
+    ) -> std::io::Result<()> {
+        let api = self.0;
+        let proxies = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref());
+        let scraped = async {
+            let Some(listener) = metrics else { return std::future::pending().await };
+            let service =
+                proxies.in_front_of(routes::metrics(api.clone())).into_make_service_with_connect_info::<Caller>();
+            axum::serve(connections(listener, SCRAPERS, encryption.clone()), service).await
+        };
+        let service = MapRequest::new(proxies.in_front_of(routes::router(api.clone())), routes::normalize_path);
+        let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
+        tokio::select! {
+            served = axum::serve(connections(listener, max_connections, encryption.clone()), service) => served,
+            served = scraped => served,
+        }
+    }
+
+    /// The internal routes for other nodes, to which the node's gRPC services can be added.
+    #[must_use]
+    pub fn for_nodes(&self) -> Routes {
+        let api = routes::router(self.0.clone());
+        let others = async move |mut request: Request| {
+            let from = request.extensions().get::<Option<Peer>>().copied().flatten();
+            let Some(Peer { address, is_trusted }) = from.filter(|_| request.uri().path().starts_with(PREFIX)) else {
+                return Status::unimplemented("").into_http();
+            };
+            let caller = Caller { is_encrypted: is_trusted, is_node: is_trusted, ..Caller::plain(address) };
+            request.extensions_mut().insert(ConnectInfo(caller));
+            request.extensions_mut().insert(FromPeer);
+            api.oneshot(request).await.into_response()
+        };
+        Router::new().fallback(others).into()
+    }
+}

@@ -1,0 +1,144 @@
+//! The services and settings that handlers use.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+use warren_backup::Backups;
+use warren_broker::local_publish::MessageLimits;
+use warren_broker::ports::ProposalError;
+use warren_config::{Dialect, Network};
+use warren_http_client::model::LocalQueues;
+use warren_links::Links;
+use warren_metrics::Metrics;
+use warren_replication::types::NodeId;
+use warren_service::{BoxFuture, Cluster, Connections, Queues};
+use warren_standby::Standby;
+use warren_trust::Trust;
+
+use crate::coalesce::Coalesced;
+use crate::peers::{Peers, Responses};
+use crate::rates::Rates;
+
+/// The maximum number of audited requests in progress. Each outlives its connection, so the connection
+/// limit does not bound them.
+const MAX_AUDITED: usize = 1024;
+
+/// The parts of a node that the API calls.
+pub struct Services {
+    /// The catalog, and the node's identity and health.
+    pub cluster: Arc<dyn Cluster>,
+    /// Node administration.
+    pub control: Arc<dyn Control>,
+    /// The node's queue replicas.
+    pub queues: Arc<dyn Queues>,
+    /// The node's client connections.
+    pub connections: Arc<dyn Connections>,
+    /// The shovels and federation links that run on the node.
+    pub links: Arc<Links>,
+    /// Metrics and the timeline.
+    pub metrics: Arc<Metrics>,
+    /// Backup and restore.
+    pub backups: Backups,
+    /// Standby replication.
+    pub standby: Standby,
+}
+
+/// The functions of a node that only the API uses.
+pub trait Control: Send + Sync {
+    /// Whether the node cannot serve until an orchestrator starts more nodes.
+    fn awaits_peers(&self) -> bool;
+
+    /// The certificates that listeners present.
+    fn certificates(&self) -> Vec<Certificate>;
+
+    /// The nodes to which a replication link is up.
+    fn linked(&self) -> Vec<NodeId>;
+
+    /// Permanently removes a dead node from the cluster; with `force`, even if queues lose their last replica.
+    fn forget(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<(), ProposalError>>;
+}
+
+/// A node's certificate.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    /// The protocol of the listener that presents it, as RabbitMQ names it.
+    pub protocol: &'static str,
+    /// The listener's address.
+    pub address: SocketAddr,
+    /// Its file's path.
+    pub file: String,
+    /// When it expires.
+    pub ends: SystemTime,
+}
+
+/// The configuration of the API.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The response format of routes that both RabbitMQ and release 0.1.0 have.
+    pub dialect: Dialect,
+    /// Whether `/metrics` at the HTTP address needs no login.
+    pub public_metrics: bool,
+    /// The largest message that the node accepts.
+    pub message_limits: MessageLimits,
+    /// Users who may log in only from the node's own machine.
+    pub loopback_users: Vec<String>,
+    /// The proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<Network>,
+    /// The directory of the local test cluster, if drills may inject faults into this node.
+    pub drills: Option<PathBuf>,
+}
+
+/// The state that all handlers share.
+#[derive(Clone)]
+pub(crate) struct Api {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) control: Arc<dyn Control>,
+    pub(crate) queues: Arc<dyn Queues>,
+    pub(crate) connections: Arc<dyn Connections>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) backups: Backups,
+    pub(crate) standby: Standby,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) listings: Arc<Listings>,
+    pub(crate) rates: Arc<Rates>,
+    /// Bounds the audited requests in progress.
+    pub(crate) audited: Arc<Semaphore>,
+}
+
+impl Api {
+    pub(crate) fn new(services: Services, settings: Settings, trust: Trust) -> Self {
+        let Services { cluster, control, queues, connections, links, metrics, backups, standby } = services;
+        Self {
+            peers: Arc::new(Peers::new(Arc::clone(&cluster), trust)),
+            cluster,
+            control,
+            queues,
+            connections,
+            links,
+            metrics,
+            backups,
+            standby,
+            settings: Arc::new(settings),
+            listings: Arc::default(),
+            rates: Arc::default(),
+            audited: Arc::new(Semaphore::new(MAX_AUDITED)),
+        }
+    }
+}
+
+/// Queue listings that concurrent requests share.
+#[derive(Debug, Default)]
+pub(crate) struct Listings {
+    /// All queues, as JSON.
+    pub(crate) all: Coalesced<Bytes>,
+    /// The queues that this node leads, as JSON.
+    pub(crate) led_here: Coalesced<Bytes>,
+    /// The reports of all nodes about the queues that they lead.
+    pub(crate) led: Coalesced<Arc<Responses<LocalQueues>>>,
+}

@@ -1,0 +1,226 @@
+//! Restores messages to a queue. They bypass routing, and keep their order, exchange and routing key. Each
+//! message carries its position in the saved queue, so repeating an interrupted restore creates no duplicates.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use warren_broker::backup::{Record, Saved, decode, take};
+use warren_broker::local_channel::{LocalChannel, Outcome};
+use warren_broker::local_publish::check_alarms;
+use warren_broker::ports::Broker;
+use warren_catalog::State;
+use warren_http_client::model::Restored;
+use warren_membership::clock;
+use warren_replication::message::{Message, marked};
+use warren_replication::ranges::RangeSet;
+use warren_replication::types::{Offset, QueueId, RemoteQueue};
+use warren_shard::{delay, origin};
+
+use crate::error::BackupError;
+use crate::{Backups, Peers};
+
+/// The limits of a batch. The next batch is published when the previous one is confirmed.
+const BATCH: usize = 1_000;
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The queue that is filled.
+#[derive(Clone, Copy)]
+struct Target {
+    queue: QueueId,
+    is_stream: bool,
+    /// Whether it is the delay queue of a delayed-message exchange.
+    is_room: bool,
+}
+
+/// Finds a queue. Delay queues have the names that `warren queues` shows.
+#[must_use]
+pub fn find_queue(catalog: &State, vhost: &str, name: &str) -> Option<QueueId> {
+    let room = || catalog.exchange(vhost, name.split_once(':')?.1).ok()?.waiting_room;
+    catalog.queue_named(vhost, name).map(|(id, _)| id).ok().or_else(room)
+}
+
+/// The queue to restore, and the origin of its messages.
+#[derive(Clone, Debug)]
+pub struct RestoreRequest {
+    /// The queue's virtual host.
+    pub vhost: String,
+    /// The queue's name.
+    pub name: String,
+    /// The number of the cluster that the backup was taken from.
+    pub cluster: u64,
+    /// The queue's ID in that cluster.
+    pub queue: QueueId,
+}
+
+/// The half-open ranges of positions that a queue has already received; `None` if the node is not its leader.
+pub type RestoredRanges = Option<Vec<(u64, u64)>>;
+
+impl RestoreRequest {
+    /// The saved queue, as leaders record it.
+    fn source(&self) -> RemoteQueue {
+        origin::queue(self.cluster, &self.vhost, &self.name, self.queue)
+    }
+
+    fn target(&self, catalog: &State) -> Result<Target, BackupError> {
+        let Self { vhost, name, .. } = self;
+        let found = find_queue(catalog, vhost, name).and_then(|id| Some((id, catalog.queue(id)?)));
+        let (queue, found) =
+            found.ok_or_else(|| BackupError::UnknownQueue { vhost: vhost.clone(), name: name.clone() })?;
+        Ok(Target { queue, is_stream: found.is_stream(), is_room: found.is_delay_queue() })
+    }
+}
+
+impl Backups {
+    /// Returns the positions that this node's replica of the queue has already received.
+    ///
+    /// # Errors
+    /// The queue does not exist.
+    pub async fn restored(&self, request: &RestoreRequest) -> Result<RestoredRanges, BackupError> {
+        let target = request.target(&self.cluster.catalog())?;
+        let ranges = self.store.restored(target.queue, request.source()).await;
+        Ok(ranges.map(|ranges| ranges.into_iter().map(|range| (range.start, range.end)).collect()))
+    }
+
+    /// Begins the restore of one queue.
+    ///
+    /// # Errors
+    /// The queue does not exist, or its leader is unavailable.
+    pub async fn restore(&self, request: &RestoreRequest, peers: &dyn Peers) -> Result<Restore, BackupError> {
+        let name = || request.name.clone();
+        let target = request.target(&self.cluster.catalog())?;
+        let leader = self.cluster.catalog().queue(target.queue).and_then(|queue| queue.assignment.leader);
+        let leader = leader.ok_or_else(|| BackupError::NoLeader(name()))?.node;
+        let ranges = if leader == self.cluster.process().node {
+            self.restored(request).await?
+        } else {
+            peers.restored(leader, request).await.map_err(|error| BackupError::LeaderUnreachable(name(), error))?
+        };
+        let ranges = ranges.ok_or_else(|| BackupError::LeaderChanging(name()))?;
+        Ok(Restore {
+            broker: self.cluster.clone(),
+            channel: LocalChannel::restoring(self.cluster.clone()),
+            target,
+            source: request.source(),
+            known: ranges.into_iter().map(|(start, end)| start..end).collect(),
+            buffer: BytesMut::new(),
+            batch: Vec::new(),
+            bytes: 0,
+            result: Restored::default(),
+        })
+    }
+}
+
+/// The restore of one queue, in progress.
+pub struct Restore {
+    broker: Arc<dyn Broker>,
+    channel: LocalChannel,
+    target: Target,
+    source: RemoteQueue,
+    /// The positions whose messages were restored before.
+    known: RangeSet,
+    /// The beginning of an incomplete record.
+    buffer: BytesMut,
+    batch: Vec<(Offset, Message)>,
+    bytes: usize,
+    result: Restored,
+}
+
+impl Restore {
+    /// Restores the messages in the next chunk of records. Returns false if the queue has rejected a
+    /// message; further input is useless then.
+    ///
+    /// # Errors
+    /// A record is not a valid message, or an alarm blocks publishers.
+    pub async fn feed(&mut self, chunk: &[u8]) -> Result<bool, BackupError> {
+        self.buffer.extend_from_slice(chunk);
+        while let Some(record) = take(&mut self.buffer)? {
+            let Record::Message(saved) = decode(record)? else { return Err(BackupError::NotAMessage) };
+            self.add(saved).await?;
+            if self.result.refused.is_some() {
+                self.buffer.clear();
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Publishes the remaining messages, and returns the result.
+    ///
+    /// # Errors
+    /// The input ends inside a record, or an alarm blocks publishers.
+    pub async fn finish(mut self) -> Result<Restored, BackupError> {
+        self.publish().await?;
+        if self.buffer.is_empty() { Ok(self.result) } else { Err(BackupError::Truncated) }
+    }
+
+    async fn add(&mut self, saved: Saved) -> Result<(), BackupError> {
+        // Positions count from 1.
+        if self.known.contains(saved.offset.0.saturating_add(1)) {
+            self.result.known += 1;
+            return Ok(());
+        }
+        // Only messages without gaps between them keep their offsets.
+        let follows = self.batch.last().is_none_or(|(last, _)| last.next() == saved.offset);
+        let is_full = self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES;
+        if is_full || self.target.is_stream && !follows {
+            self.publish().await?;
+        }
+        let offset = saved.offset;
+        let message = self.addressed(saved);
+        self.bytes += message.weight();
+        self.batch.push((offset, message));
+        Ok(())
+    }
+
+    /// The message with its position and its remaining delay.
+    fn addressed(&self, Saved { offset, time, message }: Saved) -> Message {
+        let message = if self.target.is_room { delayed(message, time) } else { message };
+        let with_place = origin::mark(&self.source, &message.properties, offset, Offset(0));
+        let properties = if message.is_marked() { marked(&with_place) } else { with_place };
+        Message { properties, ..message }
+    }
+
+    /// Publishes the batch, and waits until all of it is confirmed.
+    async fn publish(&mut self) -> Result<(), BackupError> {
+        self.bytes = 0;
+        let (offsets, messages): (Vec<Offset>, Vec<Message>) = std::mem::take(&mut self.batch).into_iter().unzip();
+        if offsets.is_empty() || self.result.refused.is_some() {
+            return Ok(());
+        }
+        check_alarms(&*self.broker)?;
+        let queue = self.target.queue;
+        let messages = messages.into_iter().map(|message| (vec![queue], message)).collect();
+        let outcomes = self.channel.publish_each(messages).await;
+        let refused = outcomes.iter().position(|outcome| *outcome != Outcome::Kept);
+        self.result.refused = refused.and_then(|nth| offsets.get(nth)).map(|offset| offset.0);
+        self.result.restored += outcomes.iter().filter(|outcome| **outcome == Outcome::Kept).count() as u64;
+        Ok(())
+    }
+}
+
+/// The message with a delay that ends at this time, or immediately if that is past.
+fn delayed(message: Message, due: u64) -> Message {
+    delay::set(message, due.saturating_sub(clock::wall()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+
+    use super::*;
+
+    #[test]
+    fn a_delay_ends_when_it_would_have() {
+        let headers = FieldTable::from([("x-delay", Value::from(1_000)), ("k", Value::from("v"))]);
+        let properties = PropertiesBuilder { headers: Some(headers), priority: Some(3), ..Default::default() }.encode();
+        let now = clock::wall();
+        let message = Message { properties, ..Message::default() };
+        for (due, rest) in [(now + 60_000, 50_000..=60_000), (now - 1, 1..=1)] {
+            let parsed = Properties::parse(&delayed(message.clone(), due).properties).unwrap();
+            let headers = parsed.headers().unwrap();
+            assert!(rest.contains(&delay::read(&headers).unwrap()), "{headers:?}");
+            assert_eq!((parsed.priority(), headers.get("k")), (Some(3), Some(Value::from("v"))));
+        }
+    }
+}

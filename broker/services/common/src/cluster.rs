@@ -1,0 +1,99 @@
+//! The identity and health of the node and its cluster.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use warren_broker::ports::Broker;
+use warren_broker::tally::Tally;
+use warren_catalog::State;
+use warren_http_client::model::{NodeRow, Resources};
+use warren_replication::types::NodeId;
+use warren_store::CommitStats;
+
+use crate::BoxFuture;
+
+/// The cluster as this node sees it.
+pub trait Cluster: Broker {
+    /// The node's name.
+    fn name(&self) -> &str;
+
+    /// The cluster's name in the configuration. Users see [`cluster_name`](crate::globals::cluster_name).
+    fn configured_name(&self) -> &str;
+
+    /// The RabbitMQ version that the node reports to clients and tools.
+    fn rabbitmq_version(&self) -> &str;
+
+    /// Why the node cannot work with its cluster, with advice. `None` while the cause may just be
+    /// an election of the catalog leader.
+    fn outage(&self) -> Option<String>;
+
+    /// Whether the node is shutting down.
+    fn is_stopping(&self) -> bool;
+
+    /// The active listeners: RabbitMQ's name for the protocol, and the address.
+    fn listeners(&self) -> Vec<(&'static str, SocketAddr)>;
+
+    /// All nodes of the cluster.
+    fn nodes(&self) -> Vec<NodeRow>;
+
+    /// The node's current counters and gauges.
+    fn stats(&self) -> NodeStats;
+
+    /// Waits until this node has applied every catalog change that was committed before the call.
+    fn catch_up(&self) -> BoxFuture<'_, ()>;
+
+    /// Checks that the node serves clients.
+    ///
+    /// # Errors
+    /// The node is stopping, or has an outage.
+    fn health(&self) -> Result<(), NotServing> {
+        if self.is_stopping() {
+            return Err(NotServing::Stopping(self.name().to_owned()));
+        }
+        self.outage().map_or(Ok(()), |reason| Err(NotServing::Outage(reason)))
+    }
+}
+
+/// Why a node does not serve clients.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotServing {
+    /// The named node is shutting down.
+    #[error("{0} is stopping and accepts no clients")]
+    Stopping(String),
+    /// See [`Cluster::outage`].
+    #[error("{0}")]
+    Outage(String),
+}
+
+/// Counters and gauges of the node at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct NodeStats {
+    /// Open client connections.
+    pub connections: u64,
+    /// The limit on open client connections.
+    pub max_connections: u64,
+    /// Microseconds until the node's lease expires; 0 if it has expired.
+    pub lease_left: u64,
+    /// Nodes to which a peer link is up.
+    pub links_up: u64,
+    /// Counters of client activity since the node started.
+    pub tally: Tally,
+    /// Open channels.
+    pub channels: u64,
+    /// Consumers of clients that are connected to this node.
+    pub consumers: u64,
+    /// Group commits to the disk, and how long they took.
+    pub commits: CommitStats,
+    /// Memory and free disk space, as measured last, and their limits.
+    pub resources: Resources,
+    /// Whether the node's policy file is in effect, if it has one.
+    pub policy_file: Option<bool>,
+    /// Time since the process started.
+    pub uptime: Duration,
+}
+
+/// Returns a node's name, or its ID if the node was deleted from the catalog.
+#[must_use]
+pub fn node_name(catalog: &State, node: NodeId) -> String {
+    catalog.node(node).map_or_else(|| format!("a deleted node ({:016x})", node.0), |node| node.name.clone())
+}

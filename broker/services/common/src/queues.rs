@@ -1,0 +1,53 @@
+//! Inspection of this node's queue replicas.
+
+use warren_broker::shard::{ScheduledMessage, Shards};
+use warren_broker::traces::Noted;
+use warren_replication::types::QueueId;
+use warren_shard::step::QueueStatus;
+
+use crate::BoxFuture;
+
+/// The queue replicas on this node.
+pub trait Queues: Send + Sync {
+    /// The status of every replica, sorted by queue.
+    fn statuses(&self) -> BoxFuture<'_, Vec<QueueStatus>>;
+
+    /// The status of one replica. The request is sent before the future is polled, so several
+    /// requests run concurrently.
+    fn status(&self, queue: QueueId) -> BoxFuture<'_, Option<QueueStatus>>;
+
+    /// Up to `limit` messages of a delay queue that follow this due time and offset. `None` unless
+    /// this node leads the queue.
+    fn scheduled(
+        &self,
+        queue: QueueId,
+        after: (u64, u64),
+        limit: usize,
+    ) -> BoxFuture<'_, Option<Vec<ScheduledMessage>>>;
+
+    /// The trace events that leaders on this node recorded for a `message-id`.
+    fn traces(&self, id: &[u8]) -> Vec<Noted>;
+}
+
+impl Queues for Shards {
+    fn statuses(&self) -> BoxFuture<'_, Vec<QueueStatus>> {
+        Box::pin(Self::statuses(self))
+    }
+
+    fn status(&self, queue: QueueId) -> BoxFuture<'_, Option<QueueStatus>> {
+        Box::pin(Self::status(self, queue))
+    }
+
+    fn scheduled(
+        &self,
+        queue: QueueId,
+        after: (u64, u64),
+        limit: usize,
+    ) -> BoxFuture<'_, Option<Vec<ScheduledMessage>>> {
+        Box::pin(Self::scheduled(self, queue, after, limit))
+    }
+
+    fn traces(&self, id: &[u8]) -> Vec<Noted> {
+        Self::traces(self).of(id)
+    }
+}

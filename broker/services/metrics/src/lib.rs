@@ -1,0 +1,46 @@
+//! A node's metrics: periodic samples, their history, the Prometheus exposition, and the timeline of
+//! cluster events.
+
+pub mod history;
+pub mod node_metrics;
+mod prometheus;
+mod sampler;
+pub mod timeline;
+
+use std::sync::Arc;
+
+use warren_membership::Membership;
+use warren_service::{Cluster, Connections, Queues};
+
+pub use prometheus::Scope;
+pub use sampler::Sampler;
+use timeline::Timeline;
+
+/// The metrics service of one node.
+pub struct Metrics {
+    cluster: Arc<dyn Cluster>,
+    queues: Arc<dyn Queues>,
+    connections: Arc<dyn Connections>,
+    /// Rates and history of the node and of the queues that it leads.
+    pub sampler: Sampler,
+    /// Recent events in the cluster.
+    pub timeline: Timeline,
+}
+
+impl Metrics {
+    /// Creates the service. It has no samples until [`Metrics::run`] or [`Metrics::sample`] is called.
+    #[must_use]
+    pub fn new(cluster: Arc<dyn Cluster>, queues: Arc<dyn Queues>, connections: Arc<dyn Connections>) -> Self {
+        Self { cluster, queues, connections, sampler: Sampler::default(), timeline: Timeline::default() }
+    }
+
+    /// Takes one sample of the node and its queues.
+    pub async fn sample(&self) {
+        self.sampler.collect(&*self.cluster, &*self.queues, None).await;
+    }
+
+    /// Takes samples, exchanges them by gossip, and records events, until the task is dropped.
+    pub async fn run(&self, membership: &Membership) {
+        tokio::join!(self.sampler.run(&*self.cluster, &*self.queues, membership), self.timeline.run(&*self.cluster),);
+    }
+}

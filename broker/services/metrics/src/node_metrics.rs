@@ -1,0 +1,169 @@
+//! The gauges and counters that a node samples every few seconds. `GET /api/overview` adds up those of all
+//! nodes.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use warren_broker::descriptors;
+use warren_broker::tally::Tally;
+use warren_service::NodeStats;
+use warren_shard::step::QueueStatus;
+
+// The metrics by their names in RabbitMQ's API. Nodes send each other the values in the order of
+// `names`, so new ones are added at the end.
+
+/// Messages in the queues that the node leads.
+const LENGTHS: [&str; 2] = ["messages_ready", "messages_unacknowledged"];
+
+/// The gauges of the node itself.
+pub const GAUGES: [&str; 5] = ["mem_used", "disk_free", "fd_used", "sockets_used", "proc_used"];
+
+/// Churn of connections, channels and queues.
+pub const CHURN: [&str; 7] = [
+    "connection_created",
+    "connection_closed",
+    "channel_created",
+    "channel_closed",
+    "queue_declared",
+    "queue_created",
+    "queue_deleted",
+];
+
+/// Writes to the disk, and the microseconds that they took.
+pub const COMMITS: [&str; 2] = ["io_sync_count", "io_sync_time"];
+
+/// Message counters, with RabbitMQ's names.
+#[must_use]
+pub fn message_counts(tally: &Tally) -> [(&'static str, u64); 12] {
+    [
+        ("publish", tally.published),
+        ("confirm", tally.confirmed),
+        ("return_unroutable", tally.returned),
+        ("drop_unroutable", tally.dropped),
+        ("deliver", tally.delivered.saturating_sub(tally.got + tally.delivered_no_ack)),
+        ("deliver_no_ack", tally.delivered_no_ack),
+        ("deliver_get", tally.delivered),
+        ("get", tally.got.saturating_sub(tally.got_no_ack)),
+        ("get_no_ack", tally.got_no_ack),
+        ("get_empty", tally.got_nothing),
+        ("redeliver", tally.redelivered),
+        ("ack", tally.acked),
+    ]
+}
+
+/// The names of the message counters.
+pub fn messages() -> [&'static str; 12] {
+    message_counts(&Tally::default()).map(|(name, _)| name)
+}
+
+fn names() -> impl Iterator<Item = &'static str> {
+    LENGTHS.into_iter().chain(GAUGES).chain(messages()).chain(CHURN).chain(COMMITS)
+}
+
+/// Whether the metric at this index is a counter.
+pub fn is_counter(index: usize) -> bool {
+    index >= LENGTHS.len() + GAUGES.len()
+}
+
+/// The index of a metric among the values; out of range if the name is unknown.
+pub fn index_of(name: &str) -> usize {
+    names().position(|known| known == name).unwrap_or(usize::MAX)
+}
+
+/// The present values, in the order of [`index_of`]. `statuses` are those of the queues on this node.
+pub fn measure(stats: &NodeStats, statuses: &[QueueStatus]) -> Vec<u64> {
+    let NodeStats { connections, channels, consumers, tally, commits, resources, .. } = stats;
+    let led = || statuses.iter().filter(|status| status.leading);
+    let gauges = [
+        led().map(|status| status.ready).sum(),
+        led().map(|status| status.unacked).sum(),
+        resources.memory_used,
+        resources.disk_free,
+        descriptors::open().unwrap_or_default() as u64,
+        *connections,
+        connections + channels + consumers,
+    ];
+    let churn = [
+        tally.connections,
+        tally.connections_closed,
+        tally.channels,
+        tally.channels_closed,
+        tally.queues_declared,
+        tally.queues_created,
+        tally.queues_deleted,
+    ];
+    let messages = message_counts(tally).map(|(_, count)| count);
+    [&gauges[..], &messages, &churn, &[commits.commits, commits.total]].concat()
+}
+
+/// Values with the rates per second at which they change, of one node or added up.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeMetrics {
+    /// The values, indexed by [`index_of`].
+    pub values: Vec<u64>,
+    /// Their rates of change, per second.
+    pub rates: Vec<f64>,
+}
+
+impl NodeMetrics {
+    /// A metric and its rate; zeros if it is not known.
+    pub fn of(&self, name: &str) -> (u64, f64) {
+        let index = index_of(name);
+        (self.values.get(index).copied().unwrap_or_default(), self.rates.get(index).copied().unwrap_or_default())
+    }
+
+    /// Adds those of another node.
+    pub fn add(&mut self, other: &Self) {
+        let longest = self.values.len().max(other.values.len());
+        self.values.resize(longest, 0);
+        self.rates.resize(longest, 0.0);
+        self.values.iter_mut().zip(&other.values).for_each(|(sum, value)| *sum += value);
+        self.rates.iter_mut().zip(&other.rates).for_each(|(sum, rate)| *sum += rate);
+    }
+
+    /// These metrics as RabbitMQ shows them: `ack`, and `ack_details` with its rate.
+    pub fn to_json(&self, names: &[&str]) -> Map<String, Value> {
+        let mut json = Map::new();
+        for name in names {
+            let (value, rate) = self.of(name);
+            json.insert((*name).to_owned(), value.into());
+            json.insert(format!("{name}_details"), json!({"rate": rate}));
+        }
+        json
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::types::QueueId;
+
+    use super::*;
+    use warren_service::testing::status;
+
+    #[test]
+    fn every_value_has_its_name() {
+        let led = QueueStatus { ready: 3, unacked: 4, ..status(QueueId(1)) };
+        let copy = QueueStatus { leading: false, ..led.clone() };
+        let tally = Tally { acked: 5, connections: 6, queues_deleted: 7, ..Tally::default() };
+        let mut stats = NodeStats { connections: 8, tally, ..NodeStats::default() };
+        (stats.commits.commits, stats.commits.total) = (9, 10);
+        let values = measure(&stats, &[led, copy]);
+        assert_eq!(values.len(), names().count());
+        let metrics = NodeMetrics { values, rates: Vec::new() };
+        let known = [
+            ("messages_ready", 3),
+            ("messages_unacknowledged", 4),
+            ("ack", 5),
+            ("connection_created", 6),
+            ("queue_deleted", 7),
+            ("sockets_used", 8),
+            ("io_sync_count", 9),
+            ("io_sync_time", 10),
+        ];
+        for (name, value) in known {
+            assert_eq!(metrics.of(name), (value, 0.0), "{name}");
+        }
+        assert_eq!(metrics.of("nothing"), (0, 0.0));
+        assert!(messages().iter().chain(&CHURN).all(|name| is_counter(index_of(name))));
+        assert!(!GAUGES.iter().any(|name| is_counter(index_of(name))));
+    }
+}

@@ -1,0 +1,478 @@
+//! Reads the counters of the queues that this node leads, and of its clients, every few seconds,
+//! for rates, totals and samples.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use warren_http_client::model::{Count, QueueStats, Rates};
+use warren_membership::Membership;
+use warren_policy::QueueType;
+use warren_replication::types::{Process, QueueId};
+use warren_service::{Cluster, Queues};
+use warren_shard::step::{Discard, QueueStatus, Totals};
+
+use crate::history::{self, Samples, Series, Span};
+use crate::node_metrics::{self, NodeMetrics};
+
+/// The time between two readings, over which rates are measured.
+const PERIOD: Duration = Duration::from_secs(history::PERIOD);
+
+/// How long queues may take to report their status before the last reading is used instead.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// How many queues can have samples: the most recently active ones.
+const MAX_SAMPLED_QUEUES: usize = 500;
+
+/// How many processes that have ended are remembered, and for how many seconds.
+const MAX_PROCESSES: usize = 32;
+const RETENTION: u64 = 86_400;
+
+/// How many messages went into an exchange and out of it, and the rates of both.
+type Traffic = ([u64; 2], [f64; 2]);
+
+/// A time in seconds since 1970, and the node's metrics at that time.
+type NodeSample = (u64, Vec<u64>);
+
+/// The number of counters of a queue, in the order of [`Totals`]' fields.
+pub(crate) const COUNTERS: usize = 8;
+
+/// The number of queue types, in the order of [`QueueType`]'s variants.
+const TYPES: usize = 3;
+
+fn type_of(cluster: &dyn Cluster, queue: QueueId) -> QueueType {
+    cluster.catalog().queue(queue).map(|queue| queue.kind()).unwrap_or_default()
+}
+
+fn counters(totals: &Totals) -> [u64; COUNTERS] {
+    let Totals { published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked, .. } = *totals;
+    [published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked]
+}
+
+/// The counters at the last reading, and samples of them.
+#[derive(Default)]
+pub struct Sampler {
+    readings: Mutex<Readings>,
+    /// The status of the copies on this node at the last reading, sorted by queue. Empty mirrors are left out.
+    last: Mutex<Option<Arc<Vec<QueueStatus>>>>,
+}
+
+#[derive(Default)]
+struct Readings {
+    at: Option<Instant>,
+    queues: BTreeMap<QueueId, Reading>,
+    /// How often samples were taken.
+    sampled: u64,
+    /// Totals of all queues of each type since this process started. They never fall.
+    totals: [[u64; COUNTERS]; TYPES],
+    discarded: [u64; Discard::ALL.len()],
+    /// Samples of busy queues: ready and unacknowledged messages, then the counters.
+    series: BTreeMap<QueueId, Series>,
+    /// The node's metrics at the last reading, and samples of them.
+    metrics: NodeMetrics,
+    node: Option<Series>,
+    /// Samples of the other nodes' metrics, so that they are known after the end of a process.
+    others: BTreeMap<Process, Series>,
+    /// The traffic of each exchange, by its vhost and name.
+    exchanges: BTreeMap<(String, String), Traffic>,
+}
+
+/// A queue at the last reading.
+#[derive(Clone, Copy, Default)]
+struct Reading {
+    /// Totals since this process leads it, and their rates.
+    totals: [u64; COUNTERS],
+    rates: [f64; COUNTERS],
+    discarded: [u64; Discard::ALL.len()],
+    /// Ready and unacknowledged messages, and how fast these numbers change.
+    lengths: [u64; 2],
+    growth: [f64; 2],
+    /// `Readings::sampled` at its last activity.
+    busy: Option<u64>,
+}
+
+impl Sampler {
+    /// Takes samples until the task is dropped. Nodes gossip their samples, so that a node's history
+    /// outlives its process.
+    pub(crate) async fn run(&self, cluster: &dyn Cluster, queues: &dyn Queues, membership: &Membership) {
+        let mut ticks = tokio::time::interval(PERIOD);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut previous = None;
+        loop {
+            ticks.tick().await;
+            let (read, sample) = self.collect(cluster, queues, previous).await;
+            previous = Some(read);
+            // Numbers can always be written as JSON.
+            membership.set_figures(serde_json::to_string(&sample).unwrap_or_default());
+            for (process, sample) in membership.figures_elsewhere().await {
+                if let Ok((at, values)) = serde_json::from_str::<NodeSample>(&sample) {
+                    self.remember(process, at, &values);
+                }
+            }
+        }
+    }
+
+    /// Takes one sample, and returns it with the time of the reading. Rates are measured since `previous`.
+    pub(crate) async fn collect(
+        &self,
+        cluster: &dyn Cluster,
+        queues: &dyn Queues,
+        previous: Option<Instant>,
+    ) -> (Instant, NodeSample) {
+        let mut statuses = queues.statuses().await;
+        let (at, read) = (now(), Instant::now());
+        let values = node_metrics::measure(&cluster.stats(), &statuses);
+        let exchanges = {
+            let (tallies, catalog) = (cluster.exchange_tallies(), cluster.catalog());
+            tallies.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
+        };
+        self.observe(cluster, &statuses, read);
+        self.compare(&values, exchanges, previous.map_or(0.0, |previous| read.duration_since(previous).as_secs_f64()));
+        self.sample(&statuses, &values, at);
+        statuses.retain(|status| status.leading || status.ready > 0);
+        statuses.shrink_to_fit();
+        *self.last.lock() = Some(Arc::new(statuses));
+        (read, (at, values))
+    }
+
+    /// Records the counters of all queues that are led here.
+    fn observe(&self, cluster: &dyn Cluster, statuses: &[QueueStatus], now: Instant) {
+        // The catalog is locked before any other lock, never after one.
+        let led = statuses.iter().filter(|status| status.leading);
+        let led: Vec<_> = led.map(|status| (status, type_of(cluster, status.queue))).collect();
+        let mut readings = self.readings.lock();
+        let seconds = readings.at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
+        let mut queues = BTreeMap::new();
+        for (status, kind) in led {
+            let totals = counters(&status.totals);
+            let lengths = [status.ready, status.unacked];
+            let before = readings.queues.get(&status.queue).copied();
+            // Totals restart with each epoch: if one is lower than before, all of it is new.
+            let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| match before {
+                Some(Reading { totals: before, .. }) if before[nth] <= totals[nth] => totals[nth] - before[nth],
+                _ => totals[nth],
+            });
+            let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
+            let before = before.unwrap_or_default();
+            let discarded = status.totals.discarded;
+            for (total, (now, before)) in readings.discarded.iter_mut().zip(discarded.into_iter().zip(before.discarded))
+            {
+                *total += now.checked_sub(before).unwrap_or(now);
+            }
+            let mut busy = before.busy;
+            if fresh.iter().any(|count| *count > 0) {
+                busy = Some(readings.sampled);
+                let totals = &mut readings.totals[kind as usize];
+                totals.iter_mut().zip(fresh).for_each(|(total, fresh)| *total += fresh);
+            }
+            let rates = fresh.map(|count| rate(count as f64));
+            let growth = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
+            queues.insert(status.queue, Reading { totals, rates, discarded, lengths, growth, busy });
+        }
+        readings.queues = queues;
+        readings.at = Some(now);
+    }
+
+    /// Returns the statuses of `now`, or those of the last reading if the queues are too busy to
+    /// answer within a few milliseconds. `only` are the queues that were asked for.
+    pub async fn fresh_or_cached(
+        &self,
+        now: impl Future<Output = Vec<QueueStatus>>,
+        only: Option<&[QueueId]>,
+    ) -> Vec<QueueStatus> {
+        let mut now = std::pin::pin!(now);
+        if let Ok(statuses) = tokio::time::timeout(STATUS_TIMEOUT, &mut now).await {
+            return statuses;
+        }
+        let Some(last) = self.last.lock().clone() else { return now.await };
+        let find = |queue: &QueueId| {
+            let nth = last.binary_search_by_key(queue, |status| status.queue).ok()?;
+            last.get(nth).cloned()
+        };
+        only.map_or_else(|| last.to_vec(), |only| only.iter().filter_map(find).collect())
+    }
+
+    /// Like [`Sampler::observe`], unless the last reading is recent.
+    pub(crate) fn observe_if_stale(&self, cluster: &dyn Cluster, statuses: &[QueueStatus], now: Instant) {
+        let fresh = self.readings.lock().at.is_some_and(|at| now.duration_since(at) < PERIOD / 5);
+        if !fresh {
+            self.observe(cluster, statuses, now);
+        }
+    }
+
+    /// Takes samples of busy queues, and of the node's metrics.
+    fn sample(&self, statuses: &[QueueStatus], metrics: &[u64], at: u64) {
+        let mut readings = self.readings.lock();
+        let Readings { queues, sampled, series, node, .. } = &mut *readings;
+        *sampled += 1;
+        let wanted = latest(queues, series);
+        series.retain(|queue, _| wanted.contains(queue));
+        let led = || statuses.iter().filter(|status| status.leading);
+        for status in led().filter(|status| wanted.contains(&status.queue)) {
+            let counters = counters(&status.totals);
+            let series = series.entry(status.queue).or_insert_with(Series::short);
+            series.take(at, &[&[status.ready, status.unacked], &counters[..]].concat());
+        }
+        node.get_or_insert_with(Series::long).take(at, metrics);
+    }
+
+    /// Keeps a sample that another process has taken of itself.
+    fn remember(&self, process: Process, at: u64, metrics: &[u64]) {
+        let others = &mut self.readings.lock().others;
+        let series = others.entry(process).or_insert_with(Series::long);
+        if series.last().is_none_or(|last| last < at) {
+            series.take(at, metrics);
+        }
+        others.retain(|_, series| series.last().is_some_and(|last| last + RETENTION > at));
+        if others.len() > MAX_PROCESSES {
+            let oldest = others.iter().min_by_key(|(_, series)| series.last()).map(|(process, _)| *process);
+            oldest.map(|process| others.remove(&process));
+        }
+    }
+
+    /// Measures how fast the node's metrics and the exchanges' counters change.
+    fn compare(&self, metrics: &[u64], exchanges: Vec<(String, String, u64, u64)>, seconds: f64) {
+        let mut readings = self.readings.lock();
+        let rate = |now: u64, before: u64| if seconds > 0.0 { (now as f64 - before as f64) / seconds } else { 0.0 };
+        let before = std::mem::take(&mut readings.metrics.values);
+        let rates = metrics.iter().enumerate().map(|(nth, now)| {
+            let rate = before.get(nth).map_or(0.0, |before| rate(*now, *before));
+            if node_metrics::is_counter(nth) { rate.max(0.0) } else { rate }
+        });
+        readings.metrics = NodeMetrics { rates: rates.collect(), values: metrics.to_vec() };
+        let before = std::mem::take(&mut readings.exchanges);
+        let compared = exchanges.into_iter().map(|(vhost, name, published, routed)| {
+            let (key, now) = ((vhost, name), [published, routed]);
+            // Counters begin with the node, so one that is new has grown since.
+            let was = before.get(&key).map_or([0; 2], |(was, _)| *was);
+            let rates = std::array::from_fn(|nth| rate(now[nth], was[nth]).max(0.0));
+            (key, (now, rates))
+        });
+        readings.exchanges = compared.collect();
+    }
+
+    fn reading(&self, queue: QueueId) -> Reading {
+        self.readings.lock().queues.get(&queue).copied().unwrap_or_default()
+    }
+
+    /// How fast the numbers of a queue's ready and unacknowledged messages change, per second.
+    pub fn growth(&self, queue: QueueId) -> [f64; 2] {
+        self.reading(queue).growth
+    }
+
+    /// A queue's rates at the last reading.
+    pub fn rates(&self, queue: QueueId) -> Rates {
+        let Reading { rates, .. } = self.reading(queue);
+        Rates { publish: rates[0], deliver: rates[1], settle: rates[2] }
+    }
+
+    /// A queue's counters since its leader took over, with their rates.
+    pub fn stats(&self, queue: QueueId) -> QueueStats {
+        let Reading { totals, rates, .. } = self.reading(queue);
+        let of = |nth: usize| Count { count: totals[nth], rate: rates[nth] };
+        let given = of(1);
+        let (no_ack, got) = (of(3), of(4));
+        QueueStats {
+            published: of(0),
+            // Deliveries to consumers that acknowledge are what remains.
+            delivered: Count {
+                count: given.count.saturating_sub(no_ack.count + got.count),
+                rate: (given.rate - no_ack.rate - got.rate).max(0.0),
+            },
+            delivered_no_ack: no_ack,
+            got,
+            got_nothing: of(5),
+            redelivered: of(6),
+            acked: of(7),
+        }
+    }
+
+    /// Counters of all queues led here since this process started, by queue type.
+    pub(crate) fn totals(&self) -> [[u64; COUNTERS]; TYPES] {
+        self.readings.lock().totals
+    }
+
+    /// Messages that queues led here have dropped since this process started, by reason.
+    pub(crate) fn discarded(&self) -> [u64; Discard::ALL.len()] {
+        self.readings.lock().discarded
+    }
+
+    /// Samples of a queue that is led here: ready and unacknowledged messages, then counters.
+    pub fn samples(&self, queue: QueueId, span: Span) -> Samples {
+        self.readings.lock().series.get(&queue).map(|series| series.over(span, now())).unwrap_or_default()
+    }
+
+    /// The node's samples.
+    pub fn samples_of_node(&self, span: Span) -> Samples {
+        self.readings.lock().node.as_ref().map(|series| series.over(span, now())).unwrap_or_default()
+    }
+
+    /// The samples of processes that are not live any more.
+    pub fn samples_of_others(&self, span: Span, live: &[Process]) -> Vec<(Process, Samples)> {
+        let (readings, now) = (self.readings.lock(), now());
+        let ended = readings.others.iter().filter(|(process, _)| !live.contains(process));
+        ended
+            .map(|(process, series)| (*process, series.over(span, now)))
+            .filter(|(_, known)| !known.is_empty())
+            .collect()
+    }
+
+    /// How fast the node's metrics change.
+    pub fn node_rates(&self) -> Vec<f64> {
+        self.readings.lock().metrics.rates.clone()
+    }
+
+    /// The rates of messages that clients of this node published to an exchange, and of those that
+    /// came out of it.
+    pub fn exchange_rates(&self, vhost: &str, name: &str) -> [f64; 2] {
+        let key = (vhost.to_owned(), name.to_owned());
+        self.readings.lock().exchanges.get(&key).map(|(_, rates)| *rates).unwrap_or_default()
+    }
+}
+
+/// The most recently active queues, at most [`MAX_SAMPLED_QUEUES`]. Those that have samples are preferred to
+/// others that were busy in the same period.
+fn latest(queues: &BTreeMap<QueueId, Reading>, series: &BTreeMap<QueueId, Series>) -> BTreeSet<QueueId> {
+    let place =
+        |(queue, reading): (&QueueId, &Reading)| Some((Reverse(reading.busy?), !series.contains_key(queue), *queue));
+    let mut busy: Vec<_> = queues.iter().filter_map(place).collect();
+    if busy.len() > MAX_SAMPLED_QUEUES {
+        busy.select_nth_unstable(MAX_SAMPLED_QUEUES);
+        busy.truncate(MAX_SAMPLED_QUEUES);
+    }
+    busy.into_iter().map(|(_, _, queue)| queue).collect()
+}
+
+/// Seconds since 1970, rounded down to a whole period.
+fn now() -> u64 {
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    seconds - seconds % history::PERIOD
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::types::Boot;
+
+    use super::*;
+    use warren_service::testing::{FakeCluster, status};
+
+    #[test]
+    fn rates_are_per_second_and_totals_never_fall() {
+        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let start = Instant::now();
+        let look = |seconds: u64, (published, delivered, settled): (u64, u64, u64)| {
+            let totals = Totals { published, delivered, settled, got: delivered / 5, ..Totals::default() };
+            let status = QueueStatus { totals, ..status(QueueId(1)) };
+            sampler.observe(&cluster, &[status], start + Duration::from_secs(seconds));
+        };
+        look(0, (10, 0, 0));
+        assert_eq!(sampler.rates(QueueId(1)), Rates::default());
+        look(5, (20, 5, 5));
+        assert_eq!(sampler.rates(QueueId(1)), Rates { publish: 2.0, deliver: 1.0, settle: 1.0 });
+        let stats = sampler.stats(QueueId(1));
+        assert_eq!((stats.delivered.count, stats.got.count, stats.published.rate), (4, 1, 2.0));
+        look(10, (4, 0, 0));
+        assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);
+        sampler.observe(&cluster, &[], start + Duration::from_secs(15));
+        assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);
+    }
+
+    #[tokio::test]
+    async fn busy_queues_are_served_from_the_last_reading() {
+        let sampler = Sampler::default();
+        let queues = [1, 2, 3].map(|number| QueueStatus { ready: number, ..status(QueueId(number)) });
+        *sampler.last.lock() = Some(Arc::new(queues.to_vec()));
+        let busy = || std::future::pending::<Vec<QueueStatus>>();
+        let some = sampler.fresh_or_cached(busy(), Some(&[QueueId(3), QueueId(9)])).await;
+        assert_eq!(some.iter().map(|status| status.ready).collect::<Vec<_>>(), [3]);
+        assert_eq!(sampler.fresh_or_cached(busy(), None).await.len(), 3);
+        assert!(sampler.fresh_or_cached(async { Vec::new() }, None).await.is_empty());
+    }
+
+    #[test]
+    fn only_active_queues_have_samples() {
+        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let start = Instant::now();
+        let at = now();
+        for (seconds, published) in [(0, 1), (5, 2)] {
+            let busy = QueueStatus { totals: Totals { published, ..Totals::default() }, ..status(QueueId(1)) };
+            let statuses = [busy, status(QueueId(2))];
+            sampler.observe(&cluster, &statuses, start + Duration::from_secs(seconds));
+            sampler.sample(&statuses, &[7], at);
+        }
+        let span = Span { age: 60, incr: 5 };
+        assert_eq!(sampler.samples(QueueId(1), span).values().next_back(), Some(&vec![0, 0, 2, 0, 0, 0, 0, 0, 0, 0]));
+        assert!(sampler.samples(QueueId(2), span).is_empty());
+        assert_eq!(sampler.samples_of_node(span).values().next_back(), Some(&vec![7]));
+    }
+
+    #[test]
+    fn a_process_is_remembered_after_its_end() {
+        let (sampler, at) = (Sampler::default(), now());
+        let process = |boot| Process { boot: Boot(boot), ..warren_service::testing::process() };
+        for (boot, at) in [(1, at - 10), (1, at - 5), (1, at - 5), (2, at)] {
+            sampler.remember(process(boot), at, &[boot]);
+        }
+        let span = Span { age: 60, incr: 5 };
+        let ended = sampler.samples_of_others(span, &[process(2)]);
+        let samples = |boot, times: &[u64]| (process(boot), times.iter().map(|at| (*at, vec![boot])).collect());
+        assert_eq!(ended, [samples(1, &[at - 10, at - 5])]);
+        for boot in 3..100 {
+            sampler.remember(process(boot), at + 5 * boot, &[boot]);
+        }
+        assert_eq!(sampler.readings.lock().others.len(), MAX_PROCESSES);
+        sampler.remember(process(100), at + 2 * RETENTION, &[0]);
+        assert_eq!(sampler.readings.lock().others.len(), 1);
+    }
+
+    #[test]
+    fn rates_are_known_from_the_second_reading_on() {
+        let sampler = Sampler::default();
+        let level = vec![0; node_metrics::index_of("publish")];
+        let metrics = |ready: u64, published: u64| {
+            let mut metrics = level.clone();
+            metrics[0] = ready;
+            metrics.push(published);
+            metrics
+        };
+        let exchange = |published| vec![("/".to_owned(), "x".to_owned(), published, 0)];
+        sampler.compare(&metrics(50, 10), Vec::new(), 0.0);
+        sampler.compare(&metrics(0, 20), exchange(10), 5.0);
+        assert_eq!((sampler.node_rates()[0], sampler.node_rates().last()), (-10.0, Some(&2.0)));
+        assert_eq!(sampler.exchange_rates("/", "x"), [2.0, 0.0]);
+        assert_eq!(sampler.exchange_rates("/", "y"), [0.0, 0.0]);
+    }
+
+    #[test]
+    fn the_longest_idle_queue_is_evicted_first() {
+        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let mut statuses: Vec<QueueStatus> =
+            (0..=MAX_SAMPLED_QUEUES as u64).map(|queue| status(QueueId(queue))).collect();
+        // All are busy but the last one; then the first one falls idle, too; then only the last is busy.
+        let busy = [
+            0..MAX_SAMPLED_QUEUES,
+            0..MAX_SAMPLED_QUEUES,
+            1..MAX_SAMPLED_QUEUES,
+            MAX_SAMPLED_QUEUES..MAX_SAMPLED_QUEUES + 1,
+        ];
+        for (at, busy) in (1..).map(|nth| Instant::now() + PERIOD * nth).zip(busy) {
+            statuses[busy].iter_mut().for_each(|status| status.totals.published += 1);
+            sampler.observe(&cluster, &statuses, at);
+            sampler.sample(&statuses, &[], now());
+        }
+        let has_samples = |queue: usize| !sampler.samples(QueueId(queue as u64), Span { age: 60, incr: 5 }).is_empty();
+        assert_eq!([0, 1, MAX_SAMPLED_QUEUES - 1, MAX_SAMPLED_QUEUES].map(has_samples), [false, true, true, true]);
+    }
+
+    #[test]
+    fn a_queue_that_gets_shorter_has_a_negative_rate() {
+        let (sampler, cluster, start) = (Sampler::default(), FakeCluster::new(), Instant::now());
+        for (nth, (ready, unacked)) in [(100, 0), (50, 10)].into_iter().enumerate() {
+            let status = QueueStatus { ready, unacked, ..status(QueueId(1)) };
+            sampler.observe(&cluster, &[status], start + PERIOD * nth as u32);
+        }
+        assert_eq!(sampler.growth(QueueId(1)), [-10.0, 2.0]);
+    }
+}

@@ -1,0 +1,310 @@
+//! Warnings about policies that are valid, but may not do what was intended.
+
+use warren_amqp::uri::Uri;
+use warren_policy::{ApplyTo, Link, Mode, Policy, QueueType, Replicas};
+use warren_replication::types::Durability;
+
+/// Warns of valid policies whose consequences an operator may not expect.
+#[must_use]
+pub fn warnings(policies: &[Policy]) -> Vec<String> {
+    let mut warnings = shadowed(policies);
+    for policy in policies {
+        warnings.extend(open_passwords(policy));
+        let (replicas, minimum, durability) = match &policy.mode {
+            Some(Mode::Mirror(mirror)) => match &mirror.replicas {
+                Replicas::Nodes(names) => (names.len(), mirror.min_in_sync, mirror.durability),
+                Replicas::Count(count) => (*count as usize, mirror.min_in_sync, mirror.durability),
+                Replicas::All => continue,
+            },
+            Some(Mode::PrimaryBackup(settings)) => (settings.nodes.len(), settings.min_in_sync, settings.durability),
+            None => continue,
+        };
+        let name = &policy.name;
+        if durability == Durability::Memory && minimum.of(replicas) == 1 {
+            warnings.push(format!(
+                "policy {name:?}: durability = \"memory\" with min-in-sync 1: while only one node is in \
+                 sync, confirmed messages can be lost if it crashes"
+            ));
+        }
+        match (replicas, minimum.of(replicas)) {
+            (1, _) => warnings.push(format!(
+                "policy {name:?}: one replica, so its queues are unavailable while that node is down, and \
+                 are lost if its disk fails"
+            )),
+            (2, minimum) => {
+                // The file does not say how many nodes keep the catalog, so this only explains what
+                // two of them would mean (§6.9).
+                warnings.push(format!(
+                    "policy {name:?}: two replicas. A two-node cluster cannot tolerate a node failure: the \
+                     remaining node is not a catalog majority, so the queues are unavailable until both \
+                     nodes are up. Add a third node, which can be a witness without queues"
+                ));
+                if minimum == 2 {
+                    warnings.push(format!(
+                        "policy {name:?}: min-in-sync is 2 of 2 replicas, so nothing is confirmed while one \
+                         is down; with min-in-sync = 1, publishing continues on one disk"
+                    ));
+                }
+            }
+            (_, minimum) if minimum as usize == replicas => warnings.push(format!(
+                "policy {name:?}: min-in-sync is all {replicas} replicas, so nothing is confirmed while one is down"
+            )),
+            _ => {}
+        }
+    }
+    warnings
+}
+
+/// Warns of passwords in the URIs of sites, because the catalog stores them with the file's
+/// policies.
+fn open_passwords(policy: &Policy) -> Vec<String> {
+    let Some(Link::Sites(sites)) = &policy.link else { return Vec::new() };
+    let own = |uri: &String| uri.parse::<Uri>().is_ok_and(|uri| uri.password != "guest");
+    let open = sites.sites.iter().filter(|site| site.credentials.is_none() && site.uris.iter().any(own));
+    open.map(|site| {
+        format!(
+            "policy {:?}: the URI of site {:?} contains a password; use `credentials-file` or \
+             `credentials-env` to keep it out of the policy",
+            policy.name, site.name
+        )
+    })
+    .collect()
+}
+
+/// Warns of policies that name nodes which are not among `nodes`.
+#[must_use]
+pub fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for policy in policies {
+        let names = match &policy.mode {
+            Some(Mode::Mirror(mirror)) => match &mirror.replicas {
+                Replicas::Nodes(names) => names,
+                Replicas::Count(_) | Replicas::All => continue,
+            },
+            Some(Mode::PrimaryBackup(settings)) => &settings.nodes,
+            None => continue,
+        };
+        let unknown: Vec<&str> = names.iter().map(String::as_str).filter(|name| !nodes.contains(name)).collect();
+        if unknown.is_empty() {
+            continue;
+        }
+        let instead = if unknown.len() == names.len() {
+            "so existing queues stay where they are, and new queues are placed on other nodes"
+        } else {
+            "so its queues are placed on the other listed nodes"
+        };
+        warnings.push(format!(
+            "policy {:?}: the cluster has no node {}, {instead}; the nodes are {}",
+            policy.name,
+            unknown.join(", "),
+            nodes.join(", ")
+        ));
+    }
+    warnings
+}
+
+/// Warns of policies that are never in force, because another one that takes precedence matches all
+/// their names.
+fn shadowed(policies: &[Policy]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let beginnings = beginnings(policies);
+    for (nth, policy) in policies.iter().enumerate() {
+        let others = policies.iter().enumerate().filter(|(other, _)| *other != nth);
+        let others =
+            others.filter(|(other, _)| !are_apart(&beginnings[*other], &beginnings[nth])).map(|(_, other)| other);
+        let same = others.filter(|other| (&other.vhost, other.operator) == (&policy.vhost, policy.operator));
+        let mut first = same.filter(|other| other.beats(policy) && includes(other.apply_to, policy.apply_to));
+        let Some(other) = first.find(|other| covers(&other.pattern, &policy.pattern)) else { continue };
+        let why = if other.priority == policy.priority {
+            format!("has the same priority, {}, and comes first by name", policy.priority)
+        } else {
+            format!("has priority {} against {}", other.priority, policy.priority)
+        };
+        warnings.push(format!(
+            "policy {:?} never applies: {:?} matches all the same names and {why}; raise its priority",
+            policy.name, other.name
+        ));
+    }
+    warnings
+}
+
+/// Notes on policies of the same priority that may match the same queues or exchanges, so that only
+/// the order of their names decides.
+#[must_use]
+pub fn ties(policies: &[Policy]) -> Vec<String> {
+    let mut notes = Vec::new();
+    let beginnings = beginnings(policies);
+    for (nth, policy) in policies.iter().enumerate() {
+        let others = policies.iter().zip(&beginnings).filter(|(_, other)| !are_apart(other, &beginnings[nth]));
+        let is_tied = |other: &&Policy| {
+            (&other.vhost, other.operator, other.priority) == (&policy.vhost, policy.operator, policy.priority)
+                && other.beats(policy)
+                && meet(other.apply_to, policy.apply_to)
+                && !covers(&other.pattern, &policy.pattern)
+        };
+        let first: Vec<String> =
+            others.map(|(other, _)| other).filter(is_tied).map(|other| format!("{:?}", other.name)).collect();
+        if !first.is_empty() {
+            notes.push(format!(
+                "policy {:?} does not apply to names that {} also matches: the priority is the same, and the \
+                 first by name wins",
+                policy.name,
+                first.join(" or ")
+            ));
+        }
+    }
+    notes
+}
+
+/// Whether both apply to exchanges, or to the same type of queue.
+fn meet(one: ApplyTo, other: ApplyTo) -> bool {
+    let queues = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
+    one.includes_exchanges() && other.includes_exchanges()
+        || queues.into_iter().any(|queue| one.includes(queue) && other.includes(queue))
+}
+
+/// For each policy, the literal prefix of all names that it matches, where that is easy to tell.
+fn beginnings(policies: &[Policy]) -> Vec<Option<String>> {
+    let beginning = |policy: &Policy| {
+        let rest = policy.pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
+        let end = rest.find(|c: char| !c.is_alphanumeric() && !"-_:/@".contains(c)).unwrap_or(rest.len());
+        // The character before a quantifier may be absent.
+        let end = if rest[end..].starts_with(['*', '?', '{']) { end.saturating_sub(1) } else { end };
+        rest.get(..end).map(str::to_owned)
+    };
+    policies.iter().map(beginning).collect()
+}
+
+/// Whether two patterns certainly have no name in common, because the prefixes of their names
+/// differ.
+fn are_apart(one: &Option<String>, other: &Option<String>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else { return false };
+    !one.starts_with(other) && !other.starts_with(one)
+}
+
+/// Whether `all` applies to everything that `some` applies to.
+fn includes(all: ApplyTo, some: ApplyTo) -> bool {
+    let queues = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
+    (all.includes_exchanges() || !some.includes_exchanges())
+        && queues.into_iter().all(|queue| all.includes(queue) || !some.includes(queue))
+}
+
+/// Whether a pattern certainly matches every name that the other one matches: it matches
+/// everything, is the same, or is a literal prefix of the other one.
+fn covers(pattern: &str, other: &str) -> bool {
+    let open = pattern.strip_suffix('$').filter(|open| open.ends_with(".*")).unwrap_or(pattern);
+    let open = open.strip_suffix(".*").unwrap_or(open);
+    if open.is_empty() || open == "^" || pattern == other {
+        return true;
+    }
+    let (Some(beginning), Some(rest)) = (open.strip_prefix('^'), other.strip_prefix('^')) else { return false };
+    let is_plain = !beginning.replace("\\.", "").contains(|c: char| !c.is_alphanumeric() && !"-_:/@ ".contains(c));
+    let goes_on = rest.strip_prefix(beginning).is_some_and(|rest| !rest.starts_with(['*', '?', '{', '+', '|']));
+    // An alternative in the other pattern may have another prefix.
+    is_plain && goes_on && !other.contains('|')
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::{parse, read};
+
+    const GOOD: &str = r#"
+[[policy]]
+name = "orders"
+pattern = "^orders\\."
+priority = 10
+mode = "mirror"
+mirror = { replicas = 3, min-in-sync = 2, leaders = "balanced" }
+
+[[policy]]
+name = "named"
+vhost = "shop"
+pattern = ".*"
+apply-to = "queues"
+mode = "mirror"
+mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
+"#;
+
+    fn policies(text: &str) -> Vec<Policy> {
+        parse(Path::new("p.toml"), text.to_owned()).unwrap().policies
+    }
+
+    #[test]
+    fn the_sample_files_are_good_and_give_no_warning() {
+        for sample in ["policy.toml", "remote.toml", "sites.toml", "sites-queues.toml"] {
+            let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy").join(sample);
+            let policies = read(&sample).unwrap().policies;
+            assert!(!policies.is_empty());
+            assert_eq!(warnings(&policies), Vec::<String>::new());
+        }
+    }
+
+    #[test]
+    fn two_voters_are_warned_of() {
+        let policies = policies(GOOD);
+        let warnings = warnings(&policies);
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].contains("not a catalog majority"), "{warnings:?}");
+    }
+
+    #[test]
+    fn one_memory_is_warned_of() {
+        let text = GOOD.replace("min-in-sync = 2", "min-in-sync = 1, durability = \"memory\"");
+        let warnings = warnings(&policies(&text));
+        assert!(warnings[0].contains("lost if it crashes"), "{warnings:?}");
+    }
+
+    #[test]
+    fn nodes_that_are_not_there_are_named() {
+        let named = policies(GOOD);
+        assert!(strangers(&named, &["a", "b", "c"]).is_empty());
+        let warnings = strangers(&named, &["a", "c"]);
+        assert!(warnings[0].contains("no node b, so its queues are placed on the other"), "{warnings:?}");
+        let warnings = strangers(&named, &["c"]);
+        assert!(warnings[0].contains("no node a, b, so existing queues stay where they are"), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_policy_that_never_wins_is_told_with_its_winner() {
+        let policy = |name: &str, pattern: &str, more: &str| {
+            format!("[[policy]]\nname = {name:?}\npattern = {pattern:?}\nlimits = {{ max-length = 1 }}\n{more}\n")
+        };
+        let shadowed = |one: String, other: String| shadowed(&policies(&format!("{one}{other}")));
+        let default = || policy("default", ".*", "");
+        let warnings = shadowed(default(), policy("shop", "^shop", ""));
+        assert!(warnings[0].starts_with("policy \"shop\" never applies: \"default\" matches all"), "{warnings:?}");
+        assert!(shadowed(default(), policy("shop", "^shop", "priority = 1")).is_empty());
+        assert!(shadowed(default(), policy("a", "^shop", "")).is_empty());
+        assert!(shadowed(default(), policy("shop", "^shop", "vhost = \"v\"")).is_empty());
+        assert!(shadowed(policy("d", "", "apply-to = \"streams\""), policy("q", "", "")).is_empty());
+        assert_eq!(shadowed(policy("a", "^shop", ""), policy("b", "^shop\\.", "")).len(), 1);
+    }
+
+    #[test]
+    fn policies_of_one_priority_that_may_meet_are_told() {
+        let policy = |name: &str, pattern: &str| {
+            format!("[[policy]]\nname = {name:?}\npattern = {pattern:?}\nlimits = {{ max-length = 1 }}\n")
+        };
+        let tied = |one: &str, other: &str| ties(&policies(&format!("{}{}", policy("a", one), policy("b", other))));
+        assert!(tied("^shop", "eu$")[0].starts_with("policy \"b\" does not apply to names that \"a\" also matches"));
+        assert_eq!((tied("^shop", "").len(), tied("^shop", "^bank").len(), tied("", "^shop").len()), (1, 0, 0));
+        assert_eq!(tied("^shop?", "^sho").len(), 1);
+    }
+
+    #[test]
+    fn a_pattern_covers_another_only_if_that_is_sure() {
+        for (all, some) in
+            [("", "x"), ("^.*$", "a|b"), ("^a", "^ab"), ("^a.*", "^ab$"), ("^a\\.", "^a\\.b"), ("a+", "a+")]
+        {
+            assert!(covers(all, some), "{all} {some}");
+        }
+        for (all, some) in [("^a", "^a*"), ("^a", "^ab|b"), ("a$", "^ba$"), ("^a+", "^a+b"), ("^a$", "^ab"), ("x", "")]
+        {
+            assert!(!covers(all, some), "{all} {some}");
+        }
+    }
+}

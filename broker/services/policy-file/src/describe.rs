@@ -1,0 +1,133 @@
+//! Describes policies, and the differences between two sets of them, for operators.
+
+use warren_catalog::State;
+use warren_catalog::policies::Policies;
+use warren_http_client::model::{Change, PlanDiff, PolicyDiff, PolicyRow};
+use warren_policy::{Leaders, Link, Mode, Policy, Prepared, Synchronization};
+use warren_replication::types::Durability;
+
+/// Describes what a confirm waits for, how mirrors are synchronised, and when a replica that is not
+/// in sync may take over.
+fn terms(
+    durability: Durability,
+    synchronization: Synchronization,
+    after: Option<u64>,
+    after_stop: Option<u64>,
+) -> impl Iterator<Item = String> {
+    let stop = match (after, after_stop) {
+        (_, Some(0)) => Some("promote-on-shutdown always".to_owned()),
+        (Some(_), None) => Some("promote-on-shutdown when-synced".to_owned()),
+        _ => None,
+    };
+    let manual = synchronization == Synchronization::Manual;
+    let unclean = after.map(|after| format!("unclean after {after} ms"));
+    let memory = durability == Durability::Memory;
+    let durability = memory.then(|| "durability memory".to_owned());
+    [durability, manual.then(|| "synchronization manual".to_owned()), unclean, stop].into_iter().flatten()
+}
+
+/// The settings of a policy, in words.
+fn definition(policy: &Policy) -> Vec<String> {
+    let mut definition = Vec::new();
+    match &policy.mode {
+        Some(Mode::Mirror(mirror)) => {
+            let leaders = match mirror.leaders {
+                Leaders::Balanced => "balanced",
+                Leaders::ClientLocal => "client-local",
+                Leaders::First | Leaders::Primary => "first",
+            };
+            definition.push(format!("{}; in sync at least {}; leaders {leaders}", mirror.replicas, mirror.min_in_sync));
+            let (after, after_stop) = (mirror.unclean_after, mirror.unclean_after_stop);
+            definition.extend(terms(mirror.durability, mirror.synchronization, after, after_stop));
+        }
+        Some(Mode::PrimaryBackup(settings)) => {
+            let nodes = settings.nodes.join(" > ");
+            definition.push(match &settings.max_lag {
+                None => format!("{nodes}; in sync at least {}", settings.min_in_sync),
+                Some(max_lag) => format!("{nodes}; trailing by at most {max_lag}"),
+            });
+            let (after, after_stop) = (settings.unclean_after, settings.unclean_after_stop);
+            definition.extend(terms(settings.durability, settings.synchronization, after, after_stop));
+        }
+        None => {}
+    }
+    definition.extend(policy.link.as_ref().map(Link::explain));
+    definition.extend(policy.limits.listed().iter().map(|(key, value)| format!("{key} {value}")));
+    definition.extend(policy.keeps_dead_letters.then(|| "dead-letter-strategy at-least-once".to_owned()));
+    definition.extend(policy.alternate_exchange.as_ref().map(|name| format!("alternate-exchange {name}")));
+    definition.extend(policy.max_age.map(|age| format!("max-age {age} ms")));
+    definition.extend(policy.consumer_timeout.map(|timeout| format!("consumer-timeout {timeout} ms")));
+    definition.extend(policy.delayed_retry.listed().map(|(key, value)| format!("{key} {value}")));
+    definition.extend(policy.trace.then(|| "messages are traced".to_owned()));
+    definition.extend(policy.prepared.as_ref().map(Prepared::explain));
+    definition
+}
+
+/// All settings of a policy, one per line.
+fn lines(policy: &Policy) -> Vec<String> {
+    let PolicyRow { pattern, apply_to, priority, mode, .. } = row(policy);
+    let own = [
+        format!("pattern {pattern}"),
+        format!("priority {priority}"),
+        format!("applies to {apply_to}"),
+        format!("mode {mode}"),
+    ];
+    own.into_iter().chain(definition(policy)).collect()
+}
+
+/// Summarizes a policy for `warren policy list`.
+#[must_use]
+pub fn row(policy: &Policy) -> PolicyRow {
+    PolicyRow {
+        name: policy.name.clone(),
+        vhost: policy.vhost.clone(),
+        pattern: policy.pattern.clone(),
+        apply_to: policy.apply_to.name().to_owned(),
+        priority: policy.priority,
+        mode: match (&policy.mode, &policy.link) {
+            (_, Some(Link::Sites(_))) => "multi-active",
+            (_, Some(_)) => "remote",
+            (Some(mode), None) => mode.name(),
+            (None, None) if policy.operator => "operator",
+            (None, None) => "-",
+        }
+        .to_owned(),
+        definition: definition(policy).join("; "),
+    }
+}
+
+/// Computes the changes if `wanted` replaced all policies. Only visible virtual hosts are compared.
+pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) -> bool) -> PolicyDiff {
+    wanted.retain(|policy| is_visible(&policy.vhost));
+    let current = || catalog.policies().iter().filter(|policy| is_visible(&policy.vhost));
+    let label = |policy: &Policy| format!("{} in vhost {}", policy.name, policy.vhost);
+    let is = |one: &Policy, other: &Policy| (&one.name, &one.vhost) == (&other.name, &other.vhost);
+    let mut diff = PolicyDiff::default();
+    for now in current().filter(|now| !wanted.iter().any(|policy| is(now, policy))) {
+        diff.removed.push(label(now));
+        diff.policies.push(Change { of: label(now), now: lines(now), then: Vec::new() });
+    }
+    for policy in &wanted {
+        let now = current().find(|now| is(now, policy));
+        match now {
+            None => diff.added.push(label(policy)),
+            Some(now) if now != policy => diff.changed.push(label(policy)),
+            Some(_) => continue,
+        }
+        let now = now.map(lines).unwrap_or_default();
+        diff.policies.push(Change { of: label(policy), now, then: lines(policy) });
+    }
+    let wanted = Policies::new(0, wanted);
+    for (_, queue) in catalog.queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
+        let then = State::plan_under(&wanted, queue);
+        if then != *queue.plan {
+            diff.queues.push(PlanDiff {
+                queue: queue.name.clone(),
+                vhost: queue.vhost.clone(),
+                now: queue.plan.explain(),
+                then: then.explain(),
+            });
+        }
+    }
+    diff
+}

@@ -1,0 +1,163 @@
+//! Explains which policy applies to a queue, why, and what the resulting plan is.
+
+use warren_catalog::policies::Policies;
+use warren_catalog::{Pattern, Queue};
+use warren_policy::{Clients, DelayedRetry, FailBack, Link, Plan, Policy, QueueType};
+
+use warren_http_client::model::Explanation;
+
+/// Explains what policies mean for a durable queue of this name and type.
+#[must_use]
+pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -> Explanation {
+    let winner = policies.matching(vhost, queue, kind).next();
+    let mut because: Vec<String> = policies.iter().map(|policy| verdict(policy, winner, vhost, queue, kind)).collect();
+    if because.is_empty() {
+        because.push("there are no policies".to_owned());
+    }
+    let mut plan = in_words(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
+    plan.extend(winner.and_then(|policy| pauses(&policy.delayed_retry)));
+    if let Some(policy) = policies.of_exchange(vhost, queue) {
+        let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
+        let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
+            format!(" An exchange with this name sends unroutable messages to exchange '{alternate}'.")
+        });
+        plan.extend(link.into_iter().chain(alternate));
+    }
+    Explanation {
+        queue: queue.to_owned(),
+        vhost: vhost.to_owned(),
+        policy: winner.map(|policy| policy.name.clone()),
+        because,
+        plan,
+        now: None,
+    }
+}
+
+/// The same for an existing queue, with the plan that the catalog gave it: a queue that is
+/// exclusive or not durable has another plan than its name suggests.
+#[must_use]
+pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
+    let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
+    let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
+    plan.extend(pauses(&policies.delayed_retry(queue)));
+    Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
+}
+
+/// How long returned messages rest, as a further sentence.
+fn pauses(retry: &DelayedRetry) -> Option<String> {
+    retry.explain().map(|says| format!(" {says}"))
+}
+
+/// A queue's plan in words, with the settings of its policy that are not part of the plan.
+fn in_words(policies: &Policies, plan: &Plan, link: Option<&Link>) -> String {
+    let mut words = plan.explain();
+    if let Some(settings) = plan.group.as_ref().and_then(|group| policies.group(group)) {
+        words.push_str(match settings.fail_back {
+            FailBack::Manual => " A former primary rejoins as a backup until you run `warren policy primary`.",
+            FailBack::Auto => " The first node automatically becomes the primary again once it is back in sync.",
+        });
+        words.push_str(match settings.clients {
+            Clients::Primary => " Only the primary accepts clients of the virtual host.",
+            Clients::Any => " Every node accepts clients.",
+        });
+    }
+    if let Some(link) = link {
+        words.push_str(&format!(" The queue is {}.", link.explain()));
+    }
+    words
+}
+
+fn verdict(policy: &Policy, winner: Option<&Policy>, vhost: &str, queue: &str, kind: QueueType) -> String {
+    let name = &policy.name;
+    if policy.vhost != vhost {
+        return format!("{name}: applies to vhost {:?}", policy.vhost);
+    }
+    if !Pattern::new(policy.pattern.as_str()).is_match(queue) {
+        return format!("{name}: its pattern {:?} does not match", policy.pattern);
+    }
+    if policy.operator {
+        return format!("{name}: matches, and caps limits as an operator policy");
+    }
+    if !policy.apply_to.includes(kind) {
+        return format!(
+            "{name}: matches, but applies to {} and this is a {} queue",
+            policy.apply_to.name(),
+            kind.name()
+        );
+    }
+    match winner {
+        Some(winner) if winner.name == *name => {
+            format!("{name}: matches by {:?} and wins with priority {}", policy.pattern, policy.priority)
+        }
+        Some(winner) if winner.priority > policy.priority => {
+            format!("{name}: matches, but priority {} is below {}'s {}", policy.priority, winner.name, winner.priority)
+        }
+        Some(winner) => format!("{name}: matches with the same priority, but {} comes first by name", winner.name),
+        None => format!("{name}: matches"),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_winner_and_the_losers_have_reasons() {
+        let policy = |name: &str, vhost: &str, pattern: &str, priority: i32| {
+            format!(
+                "[[policy]]\nname = {name:?}\nvhost = {vhost:?}\npattern = {pattern:?}\npriority = {priority}\nmode = \"mirror\"\n"
+            )
+        };
+        let text = [
+            policy("low", "/", "", 1),
+            policy("b", "/", "^orders", 5),
+            policy("a", "/", "^orders", 5),
+            policy("other", "/", "^bills", 9),
+            policy("elsewhere", "v", "", 9),
+        ]
+        .concat();
+        let policies = Policies::new(1, crate::parse(Path::new("p"), text).unwrap().policies);
+        let explanation = explain(&policies, "/", "orders.1", QueueType::Classic);
+        assert_eq!(explanation.policy.as_deref(), Some("a"));
+        let because = explanation.because.join("\n");
+        for expected in [
+            "a: matches by \"^orders\" and wins with priority 5",
+            "b: matches with the same priority, but a comes first by name",
+            "low: matches, but priority 1 is below a's 5",
+            "other: its pattern \"^bills\" does not match",
+            "elsewhere: applies to vhost \"v\"",
+        ] {
+            assert!(because.contains(expected), "{because}");
+        }
+        assert!(explanation.plan.contains("Policy 'a' applies"), "{}", explanation.plan);
+    }
+
+    #[test]
+    fn without_a_policy_the_default_is_explained() {
+        let explanation = explain(&Policies::default(), "/", "q", QueueType::Classic);
+        assert_eq!(explanation.policy, None);
+        assert_eq!(explanation.because, ["there are no policies"]);
+        assert!(explanation.plan.contains("the default applies"), "{}", explanation.plan);
+    }
+
+    #[test]
+    fn links_fail_back_and_clients_are_told() {
+        let text = "[[policy]]\nname = \"pair\"\npattern = \"^q\"\nmode = \"primary-backup\"\n\
+                    primary-backup = { nodes = [\"a\", \"b\"], clients = \"any\" }\n\
+                    [[policy]]\nname = \"linked\"\npattern = \"^l\"\napply-to = \"quorum_queues\"\nmode = \"remote\"\n\
+                    remote = { federation-upstream = \"there\" }\n";
+        let policies = Policies::new(1, crate::parse(Path::new("p"), text.to_owned()).unwrap().policies);
+        let pair = explain(&policies, "/", "q", QueueType::Classic).plan;
+        assert!(
+            pair.contains("until you run `warren policy primary`") && pair.contains("Every node accepts"),
+            "{pair}"
+        );
+        let linked = explain(&policies, "/", "l", QueueType::Quorum).plan;
+        assert!(linked.contains("The queue is federated with upstream 'there'"), "{linked}");
+        let classic = explain(&policies, "/", "l", QueueType::Classic);
+        assert!(classic.because[0].contains("applies to quorum_queues"), "{:?}", classic.because);
+    }
+}

@@ -1,0 +1,241 @@
+//! Keeps a standby's definitions identical to the active site's. Both describe theirs as the commands
+//! that would make them, and the standby proposes the difference. RabbitMQ's file of definitions would
+//! lose the types of arguments, and Warren's own policy settings.
+
+use std::collections::BTreeMap;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use warren_broker::{events, standby};
+use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, Queue, State};
+use warren_definitions::{policies, refresh};
+use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+use warren_service::globals;
+
+use crate::Standby;
+use crate::error::StandbyError;
+use crate::remote::{decode, encode, paths};
+use crate::site::{Pair, may_copy};
+
+/// How many commands are proposed together.
+const MAX_IN_FLIGHT: usize = 256;
+
+/// Stands for the declaring connection, so that both sites describe the same thing alike.
+const NO_OWNER: Owner =
+    Owner { process: Process { node: NodeId(0), incarnation: Incarnation(0), boot: Boot(0) }, connection: 0 };
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    /// The number of the cluster that the standby follows.
+    cluster: u64,
+    /// The version of the standby's catalog.
+    version: u32,
+    own_policies: bool,
+    /// Of the standby's definitions. Nothing is sent if it is that of the active site's, too.
+    digest: Vec<u8>,
+}
+
+/// The rank of a definition, above those that it needs, and its identity within that rank.
+type Key = (u8, Vec<u8>);
+type Definitions = BTreeMap<Key, Command>;
+
+/// `None` for commands that define nothing that is copied. Another site cannot have these proposed.
+fn key(command: &Command, own_policies: bool) -> Option<Key> {
+    let (rank, name) = match command {
+        Command::PutVhost { name } => (0, encode(name)),
+        Command::PutUser { name, .. } => (1, encode(name)),
+        Command::SetPermissions { user, vhost, .. } => (2, encode(&(user, vhost))),
+        Command::SetTopicPermissions { user, vhost, exchange, .. } => (3, encode(&(user, vhost, exchange))),
+        Command::ApplyPolicies { .. } if !own_policies => (4, encode(&())),
+        Command::DeclareExchange(DeclareExchange { vhost, name, .. }) => (5, encode(&(vhost, name))),
+        Command::DeclareQueue(DeclareQueue { vhost, name, .. }) => (6, encode(&(vhost, name))),
+        Command::Bind(bind) => (7, encode(bind)),
+        Command::SetParameter { key, .. } => {
+            let is_policy = [policies::COMPONENT, policies::OPERATORS].contains(&key.component.as_str());
+            let is_name = key.vhost.is_empty() && key.name == globals::CLUSTER_NAME;
+            if key.component == standby::COMPONENT || is_name || is_policy && own_policies {
+                return None;
+            }
+            (8, encode(key))
+        }
+        Command::LimitVhost { name, .. } => (9, encode(name)),
+        Command::LimitUser { name, .. } => (10, encode(name)),
+        _ => return None,
+    };
+    Some((rank, name.ok()?))
+}
+
+fn keyed(commands: Vec<Command>, own_policies: bool) -> Definitions {
+    commands.into_iter().filter_map(|command| Some((key(&command, own_policies)?, command))).collect()
+}
+
+fn digest_of(definitions: &Definitions) -> Result<Vec<u8>, StandbyError> {
+    Ok(digest(&SHA256, &encode(definitions)?).as_ref().to_vec())
+}
+
+/// The commands that would make a catalog's definitions.
+fn describe(catalog: &State) -> Vec<Command> {
+    let mut all = vec![Command::ApplyPolicies { revision: 0, policies: catalog.policies().iter().cloned().collect() }];
+    let parameters = catalog.parameters().iter();
+    all.extend(parameters.map(|(key, value)| Command::SetParameter { key: key.clone(), value: value.to_owned() }));
+    for (name, known) in catalog.users() {
+        let user = || name.to_owned();
+        all.push(Command::PutUser {
+            name: user(),
+            password_hash: known.password_hash.clone(),
+            tags: known.tags.clone(),
+        });
+        all.push(Command::LimitUser { name: user(), limits: known.limits });
+        for (vhost, permissions) in known.permissions.clone() {
+            all.push(Command::SetPermissions { user: user(), vhost, permissions });
+        }
+        for (vhost, exchanges) in &known.topics {
+            for (exchange, permissions) in exchanges.clone() {
+                all.push(Command::SetTopicPermissions { user: user(), vhost: vhost.clone(), exchange, permissions });
+            }
+        }
+    }
+    // Other queues end with their node or their connection.
+    let lasting = |id| catalog.queue(id).filter(|queue: &&Queue| queue.durable && queue.exclusive.is_none());
+    for (vhost, known) in catalog.vhosts() {
+        all.push(Command::PutVhost { name: vhost.to_owned() });
+        all.push(Command::LimitVhost { name: vhost.to_owned(), limits: known.limits });
+        let declared = known.exchanges.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("amq."));
+        all.extend(declared.map(|(name, exchange)| {
+            Command::DeclareExchange(DeclareExchange {
+                vhost: vhost.to_owned(),
+                name: name.clone(),
+                kind: exchange.kind,
+                durable: exchange.durable,
+                auto_delete: exchange.auto_delete,
+                internal: exchange.internal,
+                arguments: exchange.arguments.clone(),
+                owner: NO_OWNER,
+                live: Vec::new(),
+            })
+        }));
+        all.extend(known.queues.values().copied().filter_map(lasting).map(|queue| {
+            Command::DeclareQueue(DeclareQueue {
+                vhost: vhost.to_owned(),
+                name: queue.name.clone(),
+                server_named: queue.name.starts_with("amq."),
+                durable: true,
+                exclusive: false,
+                auto_delete: queue.auto_delete,
+                arguments: (*queue.arguments).clone(),
+                owner: NO_OWNER,
+                live: Vec::new(),
+            })
+        }));
+        all.extend(catalog.bindings(vhost).filter_map(|(source, binding)| {
+            let destination = match &binding.destination {
+                Destination::Exchange(name) => DestinationName::Exchange(name.clone()),
+                Destination::Queue(id) => DestinationName::Queue(lasting(*id)?.name.clone()),
+            };
+            Some(Command::Bind(Bind {
+                vhost: vhost.to_owned(),
+                exchange: source.to_owned(),
+                destination,
+                routing_key: binding.routing_key.clone(),
+                arguments: binding.arguments.clone(),
+                owner: NO_OWNER,
+            }))
+        }));
+    }
+    all
+}
+
+/// The command that removes a definition, unless it goes with something else.
+fn removal(catalog: &State, definition: Command) -> Option<Command> {
+    Some(match definition {
+        Command::PutVhost { name } => Command::DeleteVhost { name },
+        Command::PutUser { name, .. } => Command::DeleteUser { name },
+        Command::SetPermissions { user, vhost, .. } => Command::ClearPermissions { user, vhost },
+        Command::SetTopicPermissions { user, vhost, exchange, .. } => {
+            Command::ClearTopicPermissions { user, vhost, exchange: Some(exchange) }
+        }
+        Command::DeclareExchange(DeclareExchange { vhost, name, .. }) => {
+            Command::DeleteExchange { vhost, name, if_unused: false }
+        }
+        Command::DeclareQueue(DeclareQueue { vhost, name, .. }) => {
+            Command::DeleteQueue { queue: catalog.queue_named(&vhost, &name).ok()?.0, compared: None }
+        }
+        Command::Bind(bind) => Command::Unbind(bind),
+        Command::SetParameter { key, .. } => Command::ClearParameter { key },
+        _ => return None,
+    })
+}
+
+/// The commands that make `own` like `wanted`, in phases. Objects that a removal deletes implicitly, such
+/// as the bindings of a replaced queue, are recreated in the next round.
+fn difference(catalog: &State, own: &Definitions, wanted: &Definitions) -> Vec<Vec<Command>> {
+    let mut phases = BTreeMap::<i16, Vec<Command>>::new();
+    for (key, definition) in own {
+        let is_fixed = matches!(definition, Command::DeclareQueue(_) | Command::DeclareExchange(_));
+        if wanted.get(key).is_none_or(|wanted| is_fixed && wanted != definition) {
+            // Users go last, so that some administrator can always log in.
+            let phase = if matches!(definition, Command::PutUser { .. }) { i16::MAX } else { -1 - i16::from(key.0) };
+            phases.entry(phase).or_default().extend(removal(catalog, definition.clone()));
+        }
+    }
+    for (key, definition) in wanted.iter().filter(|(key, definition)| own.get(key) != Some(definition)) {
+        phases.entry(key.0.into()).or_default().push(definition.clone());
+    }
+    phases.into_values().collect()
+}
+
+impl Standby {
+    /// Answers a standby's request for this site's definitions. Both are in the binary format between sites.
+    ///
+    /// # Errors
+    /// The request is malformed, or this site must not be copied by the requester.
+    pub fn definitions(&self, request: &[u8]) -> Result<Vec<u8>, StandbyError> {
+        let Request { cluster, version, own_policies, digest } = decode(request)?;
+        may_copy(self, cluster)?;
+        if version < self.cluster.catalog().version() {
+            return Err(StandbyError::StandbyOutdated);
+        }
+        let described = describe(&self.cluster.catalog());
+        let definitions = keyed(described, own_policies);
+        encode(&(digest_of(&definitions)? != digest).then(|| definitions.into_values().collect::<Vec<_>>()))
+    }
+}
+
+/// Copies the active site's definitions. Returns whether they were already identical.
+pub(crate) async fn copy(pair: Pair<'_>) -> Result<bool, StandbyError> {
+    let Pair { service, site, other, remote } = pair;
+    let (described, version) = {
+        let catalog = service.cluster.catalog();
+        // A difference could delete them before they are handed over.
+        if catalog.queues().any(|(id, _)| id.0 < site.first_copy) {
+            return Ok(false);
+        }
+        (describe(&catalog), catalog.version())
+    };
+    let own = keyed(described, site.own_policies);
+    let request =
+        Request { cluster: other.site.number, version, own_policies: site.own_policies, digest: digest_of(&own)? };
+    let Some(wanted) = remote.ask(paths::DEFINITIONS, &request).await? else { return Ok(true) };
+    let wanted = keyed(wanted, site.own_policies);
+    let phases = difference(&service.cluster.catalog(), &own, &wanted);
+    // One definition that is refused must not keep out the others.
+    let mut outcome = Ok(phases.is_empty());
+    for phase in phases {
+        outcome = propose(pair, phase).await.and(outcome);
+    }
+    outcome
+}
+
+/// Proposes commands whose order does not matter, for as long as this site follows.
+pub(crate) async fn propose(Pair { service, site, .. }: Pair<'_>, commands: Vec<Command>) -> Result<(), StandbyError> {
+    let mut outcome = Ok(());
+    for some in commands.chunks(MAX_IN_FLIGHT) {
+        site.still_holds(service)?;
+        let propose =
+            |command: &Command| service.cluster.propose(events::BROKER, refresh(&*service.cluster, command.clone()));
+        let proposed: JoinSet<_> = some.iter().map(propose).collect();
+        outcome = outcome.and(proposed.join_all().await.into_iter().try_for_each(|done| done.map(drop)));
+    }
+    Ok(outcome?)
+}

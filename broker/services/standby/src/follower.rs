@@ -1,0 +1,138 @@
+//! The standby's part: each node updates the copies that it leads.
+
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use warren_broker::backup::{Record, decode, take};
+use warren_replication::message::Message;
+use warren_replication::types::{Offset, QueueId};
+use warren_shard::origin;
+use warren_shard::standby::{Contents, Update};
+
+use crate::error::StandbyError;
+use crate::progress::Comparison;
+use crate::remote::paths;
+use crate::site::Pair;
+use crate::source::{Copy, Original, PAGE, Request};
+use crate::{POLL_INTERVAL, leftovers};
+
+/// How often a copy is asked whether it has committed an update.
+const COMMIT_POLL: Duration = Duration::from_millis(2);
+
+/// Compares and updates all copies once. Returns the pause before the next round. `first` is the id of
+/// the queue that is served first; it moves on, so that a busy queue cannot starve the others.
+pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, StandbyError> {
+    let Pair { service, site, .. } = pair;
+    let (begun, me) = (Instant::now(), service.cluster.process());
+    let (left, mut copies): (Vec<QueueId>, Vec<QueueId>) = {
+        let catalog = service.cluster.catalog();
+        let led = catalog.queues().filter(|(_, queue)| queue.assignment.leader == Some(me));
+        led.map(|(id, _)| id).partition(|id| id.0 < site.first_copy)
+    };
+    leftovers::clear(pair, left).await?;
+    let start = copies.partition_point(|id| id.0 < *first);
+    copies.rotate_left(start);
+    let mut round = Round { pair, comparison: Comparison::default(), served: None, has_more: false };
+    for page in copies.chunks(PAGE) {
+        round.page(page).await?;
+    }
+    let Round { mut comparison, served, has_more, .. } = round;
+    comparison.lag.unknown = copies.len() as u64 - comparison.compared;
+    service.progress.compared(begun, comparison);
+    *first = served.map_or(*first, |queue| queue.0 + 1);
+    Ok(if has_more && served.is_some() { Duration::ZERO } else { POLL_INTERVAL })
+}
+
+struct Round<'a> {
+    pair: Pair<'a>,
+    comparison: Comparison,
+    /// The first queue that got messages.
+    served: Option<QueueId>,
+    /// Whether some queue lacks more than it got.
+    has_more: bool,
+}
+
+impl Round<'_> {
+    async fn page(&mut self, queues: &[QueueId]) -> Result<(), StandbyError> {
+        let Pair { service, other, remote, .. } = self.pair;
+        let asked: Vec<_> = queues.iter().map(|queue| (*queue, 0)).collect();
+        let found = std::iter::zip(queues, service.replicas.contents(&asked).await);
+        let (own, copies): (Vec<(QueueId, Contents)>, Vec<Copy>) = {
+            let catalog = service.cluster.catalog();
+            let described = found.filter_map(|(id, contents)| {
+                let (queue, contents) = (catalog.queue(*id)?, contents?);
+                let (vhost, name) = (queue.vhost.clone(), queue.name.clone());
+                let copy = Copy { vhost, name, next: contents.next, has_room: !contents.is_changing };
+                Some(((*id, contents), copy))
+            });
+            described.unzip()
+        };
+        let mut request = Request { cluster: other.site.number, copies };
+        if service.cluster.blocked().borrow().is_some() {
+            // Short of memory or disk space. Acknowledgements continue, because they free both.
+            request.copies.iter_mut().for_each(|copy| copy.has_room = false);
+        }
+        let originals: Vec<Option<Original>> = remote.ask(paths::CHANGES, &request).await?;
+        let (mut updated, mut replaced) = (Vec::new(), Vec::new());
+        for (((queue, contents), copy), original) in own.into_iter().zip(&request.copies).zip(originals) {
+            let Some(original) = original else { continue };
+            match contents.source {
+                // It was deleted there and declared again.
+                Some(source) if source.queue < original.queue => replaced.push(queue),
+                Some(source) if source.queue > original.queue => {}
+                _ => updated.extend(self.update(queue, contents, copy, original)?.then_some((queue, 0))),
+            }
+        }
+        leftovers::delete(self.pair, replaced).await?;
+        let until = Instant::now() + POLL_INTERVAL;
+        while service.replicas.contents(&updated).await.iter().flatten().any(|copy| copy.is_changing)
+            && Instant::now() < until
+        {
+            tokio::time::sleep(COMMIT_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Records a copy's lag and submits its update. Returns whether there was an update.
+    fn update(&mut self, queue: QueueId, own: Contents, copy: &Copy, original: Original) -> Result<bool, StandbyError> {
+        let mut settled = own.live;
+        // A leader that has just been replaced may know less than the copy has.
+        settled.remove(original.next..u64::MAX);
+        let mut missing = 0u64;
+        for live in original.live {
+            missing = missing.saturating_add(live.end.saturating_sub(live.start.max(own.next)));
+            settled.remove(live);
+        }
+        let Comparison { lag, compared, level } = &mut self.comparison;
+        *compared += 1;
+        lag.messages = lag.messages.saturating_add(missing);
+        lag.acknowledgements += settled.len();
+        if missing == 0 && settled.is_empty() && !original.is_changing {
+            level.push(queue);
+        }
+        let damaged = || StandbyError::Corrupt(copy.name.clone());
+        let messages = messages(original.messages).ok_or_else(damaged)?;
+        self.has_more |= missing > messages.len() as u64;
+        if own.is_changing || messages.is_empty() && settled.is_empty() {
+            return Ok(false);
+        }
+        if !messages.is_empty() {
+            self.served.get_or_insert(queue);
+        }
+        let source = origin::queue(self.pair.other.site.number, &copy.vhost, &copy.name, original.queue);
+        self.pair.service.replicas.follow(queue, Update { source, messages, settled });
+        Ok(true)
+    }
+}
+
+/// Reads records; `None` unless all of them are messages, by ascending offset.
+fn messages(records: Bytes) -> Option<Vec<(Offset, Message)>> {
+    let (mut records, mut messages) = (BytesMut::from(records), Vec::new());
+    let mut possible = 0..u64::MAX / 2;
+    while let Some(record) = take(&mut records).ok()? {
+        let Record::Message(saved) = decode(record).ok()? else { return None };
+        possible.start = Some(saved.offset.0).filter(|offset| possible.contains(offset))? + 1;
+        messages.push((saved.offset, saved.message));
+    }
+    records.is_empty().then_some(messages)
+}

@@ -1,0 +1,155 @@
+//! The active site's part: it compares its queues with a standby's copies, and sends what these lack.
+//! The node that receives the request forwards each part to the queue's leader.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use warren_backup::find_queue;
+use warren_broker::backup::{Record, Saved};
+use warren_membership::clock;
+use warren_replication::types::{NodeId, QueueId};
+use warren_shard::order;
+use warren_shard::standby::Contents;
+
+use crate::Standby;
+use crate::error::StandbyError;
+use crate::ports::{Peers, Replicas};
+use crate::remote::{decode, encode};
+use crate::site::may_copy;
+
+/// The maximum number of queues in one request.
+pub(crate) const PAGE: usize = 1_000;
+/// About how many bytes of logs a node reads for one response.
+const BUDGET: usize = 4 << 20;
+
+/// A standby's request.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// The number of the cluster that it follows.
+    pub(crate) cluster: u64,
+    pub(crate) copies: Vec<Copy>,
+}
+
+/// The state of a standby's copy of a queue.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Copy {
+    pub(crate) vhost: String,
+    pub(crate) name: String,
+    /// The offset behind its last message.
+    pub(crate) next: u64,
+    /// Whether it can take more messages now.
+    pub(crate) has_room: bool,
+}
+
+/// The state of the original queue. The response has one per copy, or `None` if its leader did not answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Original {
+    pub(crate) queue: QueueId,
+    pub(crate) next: u64,
+    pub(crate) live: Vec<Range<u64>>,
+    pub(crate) is_changing: bool,
+    /// The first messages that the copy lacks, as records of a backup.
+    pub(crate) messages: Bytes,
+}
+
+/// A request about a queue, for its leader.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct QueueRequest {
+    queue: QueueId,
+    from: u64,
+    has_room: bool,
+    is_room: bool,
+}
+
+impl Standby {
+    /// Answers the part of a standby's request that another node forwards to this leader.
+    ///
+    /// # Errors
+    /// The request is malformed.
+    pub async fn local_changes(&self, request: &[u8]) -> Result<Vec<u8>, StandbyError> {
+        encode(&read_local(self, decode(request)?).await.unwrap_or_default())
+    }
+
+    /// Answers a standby's request for the messages that its queues lack. Both are in the binary format
+    /// between sites.
+    ///
+    /// # Errors
+    /// The request is malformed, or this site must not be copied by the requester.
+    pub async fn changes(&self, request: &[u8], peers: Arc<dyn Peers>) -> Result<Vec<u8>, StandbyError> {
+        let Request { cluster, copies } = decode(request)?;
+        if copies.len() > PAGE {
+            return Err(StandbyError::TooManyQueues(PAGE));
+        }
+        may_copy(self, cluster)?;
+        let mut requests = JoinSet::new();
+        for (node, (indices, wanted)) in by_leader(self, &copies) {
+            let (service, peers) = (self.clone(), Arc::clone(&peers));
+            requests.spawn(async move {
+                std::iter::zip(indices, ask(&service, &*peers, node, wanted).await.unwrap_or_default())
+            });
+        }
+        let mut originals: Vec<Option<Original>> = copies.iter().map(|_| None).collect();
+        for (index, original) in requests.join_all().await.into_iter().flatten() {
+            originals[index] = original;
+        }
+        encode(&originals)
+    }
+}
+
+/// The requests for each node, with their indices among the copies.
+fn by_leader(service: &Standby, copies: &[Copy]) -> BTreeMap<NodeId, (Vec<usize>, Vec<QueueRequest>)> {
+    let catalog = service.cluster.catalog();
+    let find = |copy: &Copy| {
+        let queue = find_queue(&catalog, &copy.vhost, &copy.name)?;
+        let known = catalog.queue(queue)?;
+        let is_room = known.is_delay_queue();
+        Some((known.assignment.leader?.node, QueueRequest { queue, from: copy.next, has_room: copy.has_room, is_room }))
+    };
+    let mut shares = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+    for (index, copy) in copies.iter().enumerate() {
+        if let Some((node, wanted)) = find(copy) {
+            shares.entry(node).or_default().extend([(index, wanted)]);
+        }
+    }
+    shares
+}
+
+async fn ask(
+    service: &Standby,
+    peers: &dyn Peers,
+    node: NodeId,
+    wanted: Vec<QueueRequest>,
+) -> Option<Vec<Option<Original>>> {
+    if node == service.cluster.process().node {
+        return read_local(service, wanted).await;
+    }
+    decode(&peers.changes(node, encode(&wanted).ok()?).await.ok()?).ok()
+}
+
+async fn read_local(service: &Standby, wanted: Vec<QueueRequest>) -> Option<Vec<Option<Original>>> {
+    let replicas = Arc::clone(&service.replicas);
+    let asked: Vec<_> = wanted.iter().take(PAGE).map(|wanted| (wanted.queue, wanted.from)).collect();
+    let found = std::iter::zip(wanted, replicas.contents(&asked).await);
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut budget = BUDGET;
+        found.map(|(wanted, contents)| Some(read(&*replicas, wanted, &contents?, &mut budget))).collect()
+    });
+    reading.await.ok()
+}
+
+fn read(replicas: &dyn Replicas, wanted: QueueRequest, contents: &Contents, budget: &mut usize) -> Original {
+    let QueueRequest { queue, from, has_room, is_room } = wanted;
+    let (mut messages, now) = (BytesMut::new(), clock::wall());
+    if has_room {
+        for Saved { offset, time, message } in replicas.read_live(queue, contents, from, budget) {
+            let message = if is_room { order::aged(message, now.saturating_sub(time)) } else { message };
+            Record::Message(Saved { offset, time, message }).encode(&mut messages);
+        }
+    }
+    let Contents { next, is_changing, .. } = *contents;
+    Original { queue, next, live: contents.live.iter().collect(), is_changing, messages: messages.freeze() }
+}
