@@ -90,8 +90,10 @@ impl Visit for Line {
 const MOVED: &[(&str, &str)] = &[
     ("warren::channel", "warren_amqp_server::channel"),
     ("warren::connection", "warren_amqp_server::connection"),
+    ("warren::connection", "warren_clients::connection"),
+    ("warren::connection", "warren_clients::handshake"),
     ("warren::direct", "warren_broker::direct"),
-    ("warren::listener", "warren_amqp_server::listener"),
+    ("warren::listener", "warren_clients::listener"),
     ("warren::management", "warren_http"),
     ("warren::node", "warren_node"),
     ("warren::peer", "warren_broker::peer"),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_amqp_server::connection::AmqpServer;
 use warren_broker::descriptors;
+use warren_clients::Clients;
 use warren_config::Config;
 use warren_replication::plural;
 
@@ -16,8 +16,8 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Warns at the start if there is room for fewer clients than configured, and watches until the
 /// task is dropped.
-pub(super) async fn watch(config: Config, server: Arc<AmqpServer>, told: watch::Sender<Option<String>>) {
-    let (limit, room, wanted) = (descriptors::limit(), server.settings.max_connections, config.amqp.max_connections);
+pub(super) async fn watch(config: Config, clients: Arc<Clients>, told: watch::Sender<Option<String>>) {
+    let (limit, room, wanted) = (descriptors::limit(), clients.settings().max_connections, config.amqp.max_connections);
     if room < wanted {
         warn!(
             "the open file limit of {limit} allows {}, but amqp.max-connections is {wanted}; raise it with \
@@ -28,12 +28,12 @@ pub(super) async fn watch(config: Config, server: Arc<AmqpServer>, told: watch::
     let mut is_short = false;
     loop {
         tokio::time::sleep(LOOK).await;
-        let clients = server.registry.connections();
+        let connections = clients.registry().connections();
         let open = descriptors::open().unwrap_or(0);
         // A raised alarm has lower limits, so that one client that leaves and returns does not
         // toggle it.
         let (room, limit) = if is_short { (room - room / 16, limit - limit / 8) } else { (room, limit - limit / 16) };
-        let now = room < wanted && clients >= room || open >= limit;
+        let now = room < wanted && connections >= room || open >= limit;
         if now == is_short {
             continue;
         }

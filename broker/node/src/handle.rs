@@ -10,27 +10,25 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
-use warren_amqp_server::connection::AmqpServer;
 use warren_backup::QueueStore;
 use warren_broker::backup::{self, Wanted};
-use warren_broker::clients::ConnectionReport;
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
-use warren_broker::operations::Access;
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
-use warren_broker::tally::{ExchangeTallies, Tallies};
+use warren_broker::tally::{ExchangeTallies, Tally};
 use warren_catalog::{Command, Outcome, Refusal, State};
+use warren_clients::Registry;
 use warren_config::Config;
 use warren_http::{Certificate, Control};
 use warren_http_client::model::{NodeRow, Resources};
 use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_oauth::Tokens;
 use warren_replication::types::{NodeId, Process, QueueId, RemoteQueue};
-use warren_service::{BoxFuture, Client, CloseReason, Cluster, Connections, NodeStats};
+use warren_service::{BoxFuture, Cluster, NodeStats};
 use warren_shard::step::Local;
 use warren_store::Database;
 
@@ -69,7 +67,6 @@ pub(super) struct Node {
     /// Where clients connect: protocols and addresses.
     pub(super) listeners: Vec<(&'static str, SocketAddr)>,
     /// Counts of the messages that this node's clients published to exchanges.
-    pub(super) tallies: Arc<Tallies>,
     pub(super) exchange_tallies: Arc<ExchangeTallies>,
     /// When the node started.
     pub(super) since: Instant,
@@ -79,8 +76,10 @@ pub(super) struct Node {
     pub(super) awaits_peers: AtomicBool,
     /// Why the node's policy file is not in force, if it is not.
     pub(super) policy_file: watch::Receiver<Option<String>>,
-    /// The AMQP server, once it exists.
-    pub(super) server: OnceLock<Arc<AmqpServer>>,
+    /// The open connections and the statistics of all protocols.
+    pub(super) registry: Arc<Registry>,
+    /// The connection limit, after the open file limit was applied.
+    pub(super) max_connections: usize,
 }
 
 /// The stages of a node's life.
@@ -167,10 +166,6 @@ impl Broker for Node {
 
     fn routing(&self) -> Arc<dyn Routing> {
         Arc::clone(&self.routes) as Arc<dyn Routing>
-    }
-
-    fn tallies(&self) -> Arc<Tallies> {
-        Arc::clone(&self.tallies)
     }
 
     fn exchange_tallies(&self) -> Arc<ExchangeTallies> {
@@ -276,13 +271,15 @@ impl Cluster for Node {
     }
 
     fn stats(&self) -> NodeStats {
-        let server = self.server.get();
+        let protocols = self.registry.counters();
+        let tally: Tally = protocols.values().copied().sum();
         NodeStats {
-            connections: server.map_or(0, |server| server.registry.connections() as u64),
-            max_connections: server.map_or(0, |server| server.settings.max_connections as u64),
-            channels: server.map_or(0, |server| server.registry.channels()),
-            consumers: server.map_or(0, |server| server.registry.consumers()),
-            tally: self.tallies.sum(),
+            connections: self.registry.connections() as u64,
+            max_connections: self.max_connections as u64,
+            channels: self.registry.channels(),
+            consumers: tally.open_consumers(),
+            tally,
+            protocols,
             lease_left: self.membership.lease().borrow().micros_since(clock::now()),
             links_up: self.linked().len() as u64,
             commits: self.shards.commit_stats(),
@@ -345,24 +342,5 @@ impl QueueStore for Node {
 
     fn restored(&self, queue: QueueId, from: RemoteQueue) -> BoxFuture<'_, Option<Vec<Range<u64>>>> {
         Box::pin(self.shards.brought(queue, from))
-    }
-}
-
-impl Connections for Node {
-    fn reports(&self, is_wanted: &dyn Fn(&Client<'_>) -> bool) -> BoxFuture<'_, Vec<ConnectionReport>> {
-        let Some(server) = self.server.get() else { return Box::pin(std::future::ready(Vec::new())) };
-        let client =
-            |name: &str, access: &Access| is_wanted(&Client { name, user: &access.user, vhost: &access.vhost });
-        Box::pin(server.registry.reports(&client))
-    }
-
-    fn identify(&self, number: u64) -> Option<(String, String)> {
-        let named = self.server.get()?.registry.named(number)?;
-        Some((named.name, named.user))
-    }
-
-    fn close(&self, reason: CloseReason<'_>) -> usize {
-        let close = |server: &Arc<AmqpServer>| server.registry.close_named(|name, access| reason(name, &access.user));
-        self.server.get().map_or(0, close)
     }
 }

@@ -40,8 +40,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
-use warren_amqp_server::connection::AmqpServer;
-use warren_amqp_server::listener::Listener;
+use warren_amqp_server::AmqpServer;
 use warren_broker::descriptors::{self, Shares};
 use warren_broker::direct::Direct;
 use warren_broker::events::Events;
@@ -52,6 +51,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::{Shards, ShardsConfig, StartError};
 use warren_broker::transfer;
 use warren_catalog::Led;
+use warren_clients::{Clients, Registry};
 use warren_config::{Config, HttpConfig};
 use warren_http_client::model::Resources;
 use warren_membership::{Membership, MembershipError};
@@ -142,10 +142,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let peer = bind("peer.listen", config.peer.listen).await?;
     let http = bind("http.listen", config.http.listen).await?;
     let metrics = metrics(&config.http).await?;
-    let amqp = match config.node.votes_only {
-        true => None,
-        false => Some(Listener::bind(config.amqp.listen, settings::tls(&config)?)?),
-    };
+    let amqp_listeners = settings::amqp_listeners(&config)?;
     let https = settings::https(&config)?;
     let tokens = settings::tokens(&config)?;
 
@@ -156,7 +153,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let (waits, waits_for) = watch::channel(None);
     let starting = tokio::spawn(warren_http::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
-    let listeners = settings::listeners(&config, &http, metrics.as_ref(), amqp.as_ref())?;
+    let listeners = settings::listeners(&config, &http, metrics.as_ref(), amqp_listeners.first())?;
 
     tokio::pin!(stop);
     let shares = Shares::of(descriptors::limit());
@@ -165,7 +162,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         () = &mut stop => return Ok(()),
     };
     let membership = Membership::open(
-        settings::membership(&config, &peer, &http, amqp.as_ref(), trust.clone()).await?,
+        settings::membership(&config, &peer, &http, amqp_listeners.first(), trust.clone()).await?,
         database.clone(),
     )?;
     let (transfers, moves) = mpsc::unbounded_channel();
@@ -183,6 +180,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let (blocked, is_blocked) = watch::channel(None);
     let (measured, resources) = watch::channel(Resources::default());
     let (out_of_force, policy_file) = watch::channel(None);
+    let (registry, client_settings) = (Arc::<Registry>::default(), settings::clients(&config, shares.clients));
     let node = Arc::new(Node {
         database: Arc::clone(&database),
         membership: membership.clone(),
@@ -197,21 +195,26 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         blocked: is_blocked,
         resources,
         listeners,
-        tallies: Arc::default(),
         exchange_tallies: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
         awaits_peers: false.into(),
         policy_file: policy_file.clone(),
-        server: OnceLock::new(),
+        registry: Arc::clone(&registry),
+        max_connections: client_settings.max_connections,
         config,
     });
     let config = &node.config;
+    let amqp = AmqpServer::handler(&registry, settings::amqp(config));
+    let client_layer = Clients::new(Arc::clone(&node) as Arc<dyn Broker>, registry, client_settings);
     let tasks = Tasks::default();
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
-    let api =
-        warren_http::Server::new(services::start(&node, &tasks), settings::http(config, &database), trust.clone());
+    let api = warren_http::Server::new(
+        services::start(&node, Arc::clone(&client_layer), &tasks),
+        settings::http(config, &database),
+        trust.clone(),
+    );
     if let Some(https) = https.clone() {
         tasks.spawn(async move { https.server.follow().await });
     }
@@ -242,7 +245,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
 
     let routing = Arc::clone(&node.routes) as Arc<dyn Routing>;
     let queues = Arc::clone(&node) as Arc<dyn QueueAccess>;
-    let longest_properties = settings::message_limits(config).properties;
+    let longest_properties = client_layer.settings().max_properties_size;
     let leaders = shards.clone();
     let report = move |reports| leaders.transferred(reports);
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
@@ -271,19 +274,16 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         let _ = tokio::time::timeout(POLICIES, looked.changed()).await;
     }
 
-    let server =
-        Arc::new(AmqpServer::new(Arc::clone(&node) as Arc<dyn Broker>, settings::amqp_server(config, shares.clients)));
-    // This is the only place that sets it.
-    let _ = node.server.set(Arc::clone(&server));
-    tasks.spawn(files::watch(config.clone(), Arc::clone(&server), short_of_files));
-    tasks.spawn(clients::report_load(Arc::clone(&node), Arc::clone(&server)));
-    tasks.spawn(clients::report_usage(Arc::clone(&node), Arc::clone(&server)));
-    tasks.spawn(clients::evict(Arc::clone(&node), Arc::clone(&server), users_changed));
-    tasks.spawn(clients::send_links_on(Arc::clone(&node), Arc::clone(&server)));
+    tasks.spawn(files::watch(config.clone(), Arc::clone(&client_layer), short_of_files));
+    tasks.spawn(clients::report_load(Arc::clone(&node)));
+    tasks.spawn(clients::report_usage(Arc::clone(&node)));
+    tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
+    tasks.spawn(clients::redirect_links(Arc::clone(&node)));
     let closing = CancellationToken::new();
     let links_stop = CancellationToken::new();
-    let connector =
-        warren_links::Connector::of(Arc::new(clients::Door { server: Arc::clone(&server), stop: closing.clone() }));
+    let local =
+        clients::LocalBroker { clients: Arc::clone(&client_layer), amqp: Arc::clone(&amqp), stop: closing.clone() };
+    let connector = warren_links::Connector::of(Arc::new(local));
     let kept = tokio::spawn(warren_links::keep(
         Arc::clone(&node.remote),
         membership.clone(),
@@ -293,15 +293,12 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         links_stop.clone(),
     ));
     let prepared = tokio::spawn(warren_prepared::keep(membership.clone(), connector, links_stop.clone()));
-    let no_more = closing.clone();
-    let clients = tokio::spawn(async move {
-        match amqp {
-            Some(amqp) => amqp.run(server, no_more).await,
-            None => no_more.cancelled().await,
-        }
-    });
+    let listening: Vec<_> = amqp_listeners
+        .into_iter()
+        .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))
+        .collect();
     *node.stage.lock() = Stage::Serving;
-    tasks.spawn(clients::tell_outages(Arc::clone(&node)));
+    tasks.spawn(clients::log_outages(Arc::clone(&node)));
     info!(node = config.node.name, "serving");
 
     let ended = tokio::select! {
@@ -329,7 +326,13 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         info!("some links did not stop in time");
     }
     closing.cancel();
-    if tokio::time::timeout(CLOSE_CLIENTS, clients).await.is_err() {
+    let closed = async {
+        for listener in listening {
+            // A listener's panic was already logged.
+            let _ = listener.await;
+        }
+    };
+    if tokio::time::timeout(CLOSE_CLIENTS, closed).await.is_err() {
         info!("some clients did not close their connections in time");
     }
     if ended.is_ok() {

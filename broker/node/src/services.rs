@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use warren_backup::Backups;
+use warren_clients::Clients;
 use warren_http::Services;
 use warren_metrics::Metrics;
 use warren_standby::Standby;
@@ -11,9 +12,9 @@ use crate::handle::Node;
 use crate::tasks::Tasks;
 
 /// Creates the services, and starts their background work in `tasks`.
-pub(super) fn start(node: &Arc<Node>, tasks: &Tasks) -> Services {
+pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, tasks: &Tasks) -> Services {
     let shards = Arc::new(node.shards.clone());
-    let metrics = Arc::new(Metrics::new(node.clone(), shards.clone(), node.clone()));
+    let metrics = Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)));
     let standby = Standby::new(node.clone(), shards.clone(), node.clone());
     tasks.spawn({
         let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
@@ -27,7 +28,7 @@ pub(super) fn start(node: &Arc<Node>, tasks: &Tasks) -> Services {
         cluster: node.clone(),
         control: node.clone(),
         queues: shards,
-        connections: node.clone(),
+        clients,
         links: Arc::clone(&node.remote),
         metrics,
         backups: Backups::new(node.clone(), node.clone()),

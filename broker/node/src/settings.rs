@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use warren_amqp_server::connection;
-use warren_amqp_server::listener::Listener;
-use warren_amqp_server::tls;
-use warren_broker::local_publish::MessageLimits;
 use warren_catalog::VOTES_ONLY;
+use warren_clients::listener::Listener;
+use warren_clients::report::Tuning;
+use warren_clients::tls;
 use warren_config::Config;
 use warren_http::Encryption;
 use warren_membership::Timing;
@@ -49,44 +48,50 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
     }
 }
 
-/// The largest message that clients of any protocol may publish.
-pub(super) fn message_limits(config: &Config) -> MessageLimits {
-    /// Bytes of a content header frame besides the properties.
+/// The settings of the client layer, which may use this many sockets.
+pub(super) fn clients(config: &Config, sockets: usize) -> warren_clients::Settings {
+    /// The bytes of a content header frame besides the properties.
     const FRAME_OVERHEAD: usize = 20;
-    let properties = config.amqp.frame_max.as_usize().saturating_sub(FRAME_OVERHEAD);
-    MessageLimits { body: config.amqp.max_message_size.get(), properties }
-}
-
-/// The settings of client connections, which may use this many sockets.
-pub(super) fn amqp_server(config: &Config, sockets: usize) -> connection::Settings {
-    let told = &config.amqp;
-    let defaults = connection::Settings::default();
+    let (amqp, defaults) = (&config.amqp, warren_clients::Settings::default());
     let max_handshakes = defaults.max_handshakes.min(sockets / 8);
-    connection::Settings {
-        max_handshakes,
-        product: told.product.clone(),
-        version: told.version.clone(),
+    warren_clients::Settings {
         cluster_name: config.cluster.name.clone(),
-        channel_max: told.channel_max,
-        frame_max: u32::try_from(told.frame_max.get()).unwrap_or(u32::MAX),
-        heartbeat: u16::try_from(told.heartbeat.get().as_secs()).unwrap_or(u16::MAX),
-        handshake_timeout: told.handshake_timeout.get(),
-        max_connections: told.max_connections.min(sockets - max_handshakes),
-        max_message_size: told.max_message_size.get(),
-        publish_budget: told.publish_budget.as_usize(),
-        transaction_budget: told.transaction_budget.as_usize(),
-        consumer_timeout: told.consumer_timeout.get(),
-        queue_timeout: told.queue_timeout.get(),
+        proxy_protocol: amqp.proxy_protocol,
         loopback_users: config.users.loopback_only.clone(),
-        proxy_protocol: told.proxy_protocol,
+        max_connections: amqp.max_connections.min(sockets - max_handshakes),
+        max_handshakes,
+        max_message_size: amqp.max_message_size.get(),
+        max_properties_size: amqp.frame_max.as_usize().saturating_sub(FRAME_OVERHEAD),
+        publish_budget: amqp.publish_budget.as_usize(),
+        transaction_budget: amqp.transaction_budget.as_usize(),
+        handshake_timeout: amqp.handshake_timeout.get(),
+        consumer_timeout: amqp.consumer_timeout.get(),
+        queue_timeout: amqp.queue_timeout.get(),
         ..defaults
     }
 }
 
-/// The address and settings for clients that use TLS, if it is configured.
-pub(super) fn tls(config: &Config) -> io::Result<Option<(SocketAddr, tls::Server)>> {
-    let Some(address) = config.tls.listen else { return Ok(None) };
-    Ok(Some((address, tls::Server::new(config.tls.clone())?)))
+/// The settings that are specific to AMQP 0-9-1.
+pub(super) fn amqp(config: &Config) -> warren_amqp_server::Settings {
+    let amqp = &config.amqp;
+    let tuning = Tuning {
+        channel_max: amqp.channel_max,
+        frame_max: u32::try_from(amqp.frame_max.get()).unwrap_or(u32::MAX),
+        heartbeat: u16::try_from(amqp.heartbeat.get().as_secs()).unwrap_or(u16::MAX),
+    };
+    warren_amqp_server::Settings { product: amqp.product.clone(), version: amqp.version.clone(), tuning }
+}
+
+/// Binds the AMQP listeners: the plain one, and then the one for TLS if it is configured. A node that only votes has none.
+pub(super) fn amqp_listeners(config: &Config) -> io::Result<Vec<Listener>> {
+    if config.node.votes_only {
+        return Ok(Vec::new());
+    }
+    let mut listeners = vec![Listener::bind(config.amqp.listen, None)?];
+    if let Some(address) = config.tls.listen {
+        listeners.push(Listener::bind(address, Some(tls::Server::new(config.tls.clone())?))?);
+    }
+    Ok(listeners)
 }
 
 /// How the HTTP API is encrypted, if it is.
@@ -197,8 +202,6 @@ pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren
     warren_http::Settings {
         dialect: http.dialect.unwrap_or(by_age),
         public_metrics: http.public_metrics,
-        message_limits: message_limits(config),
-        loopback_users: config.users.loopback_only.clone(),
         trusted_proxies: http.trusted_proxies.clone(),
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
     }
@@ -211,9 +214,9 @@ mod tests {
     #[test]
     fn clients_get_as_many_sockets_as_there_are() {
         let config = Config::default();
-        let told = amqp_server(&config, 576);
-        assert_eq!((told.max_connections, told.max_sockets()), (504, 576));
-        assert_eq!(amqp_server(&config, 100_000).max_connections, config.amqp.max_connections);
+        let settings = clients(&config, 576);
+        assert_eq!((settings.max_connections, settings.max_sockets()), (504, 576));
+        assert_eq!(clients(&config, 100_000).max_connections, config.amqp.max_connections);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use warren_amqp_server::tls;
+use warren_clients::tls;
 use warren_config::Config;
 use warren_replication::plural;
 use warren_tls::{Server, ServerFiles};

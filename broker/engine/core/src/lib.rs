@@ -3,8 +3,8 @@
 //! the traits in [`ports`].
 //!
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
-//!   `local_channel.rs`, `local_publish.rs`: a channel and a publish for requests without a connection
-//! - `tally.rs`: counters of what clients do; `clients.rs`: reports on connections and channels
+//!   `local_channel.rs`: a channel for the broker's own transfers
+//! - `tally.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms
 //! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
 //!   `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
@@ -24,12 +24,12 @@
 //! - `backup`: messages read out of the store for backups, and brought back
 //! - `descriptors.rs`: limits for open files; `restart.rs`: restarts the program
 
+pub mod alarm;
 pub mod arguments;
 pub mod auth;
 pub mod authorization;
 pub mod backup;
 pub mod batch;
-pub mod clients;
 pub mod consumer_timeout;
 pub mod delivery;
 pub mod descriptors;
@@ -41,7 +41,6 @@ pub mod hashes;
 pub mod history;
 pub mod identity;
 pub mod local_channel;
-pub mod local_publish;
 pub mod operations;
 pub mod owned;
 pub mod passwords;

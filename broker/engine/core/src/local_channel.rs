@@ -1,5 +1,5 @@
-//! A channel without a client connection. Requests of other protocols, such as HTTP, use it to
-//! publish to queues, get messages and purge.
+//! A channel for messages that the broker moves itself: events, exchange history, redrives and restores. It addresses
+//! queues by ID and checks no permissions, so client protocols use `warren-clients` instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
-use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, ReadFrom, Reading, Standing};
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading, Standing};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId, RESTORES, Session};
 use warren_shard::step::{Local, ToChannel};
@@ -38,23 +38,11 @@ pub struct LocalChannel {
 
 /// A message that was taken from a queue and is neither settled nor returned yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Got {
+pub(crate) struct Got {
     /// Its offset in the queue.
-    pub offset: Offset,
-    /// Whether it may have been delivered before.
-    pub redelivered: bool,
-    /// The number of earlier deliveries, if the queue counts them.
-    pub count: Option<u32>,
+    pub(crate) offset: Offset,
     /// The message as it is stored; see [`crate::delivery::prepare`].
-    pub message: Message,
-    /// The number of messages left in the queue.
-    pub left: u64,
-}
-
-impl Got {
-    fn of(found: Option<(Offset, bool, Message, u64)>, count: Option<u32>) -> Option<Self> {
-        found.map(|(offset, redelivered, message, left)| Self { offset, redelivered, count, message, left })
-    }
+    pub(crate) message: Message,
 }
 
 /// The result of a publish. If it went to several queues, the worst outcome wins.
@@ -76,7 +64,7 @@ pub struct Gone;
 impl LocalChannel {
     /// Opens a channel.
     #[must_use]
-    pub fn open(broker: Arc<dyn Broker>) -> Self {
+    pub(crate) fn open(broker: Arc<dyn Broker>) -> Self {
         Self::numbered(broker, CONNECTIONS)
     }
 
@@ -95,13 +83,8 @@ impl LocalChannel {
         Self { broker, session, events, early: Vec::new(), queues: FxHashSet::default(), sequence: 0 }
     }
 
-    /// Publishes a message to these queues. Returns whether all of them have confirmed it.
-    pub async fn publish(&mut self, queues: &[QueueId], message: Message) -> bool {
-        self.publish_all(vec![(queues.to_vec(), message)]).await
-    }
-
     /// Publishes messages, each to its own queues. Returns whether all of them are confirmed.
-    pub async fn publish_all(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> bool {
+    pub(crate) async fn publish_all(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> bool {
         self.publish_each(messages).await.into_iter().all(|outcome| outcome == Outcome::Kept)
     }
 
@@ -146,7 +129,7 @@ impl LocalChannel {
     ///
     /// # Errors
     /// The queue is gone.
-    pub async fn count(&mut self, queue: QueueId) -> Result<u64, Gone> {
+    pub(crate) async fn count(&mut self, queue: QueueId) -> Result<u64, Gone> {
         let request = REQUESTS | next();
         let Session { connection, channel, .. } = self.session;
         match self.ask(queue, request, Local::Count { connection, channel, request }).await? {
@@ -155,25 +138,11 @@ impl LocalChannel {
         }
     }
 
-    /// Takes the next message from the queue, if there is one.
-    ///
-    /// # Errors
-    /// The queue is gone.
-    pub async fn get(&mut self, queue: QueueId) -> Result<Option<Got>, Gone> {
-        let number = REQUESTS | next();
-        let Session { process, connection, channel, .. } = self.session;
-        let answer = self.ask(queue, number, Local::Get(ConsumerKey { process, connection, channel, number }));
-        match answer.await? {
-            ToChannel::Got { found, count, .. } => Ok(Got::of(found, count)),
-            _ => Err(Gone),
-        }
-    }
-
     /// Takes the next messages from the queue, at most so many, with all requests under way together.
     ///
     /// # Errors
     /// The queue is gone.
-    pub async fn get_some(&mut self, queue: QueueId, most: usize) -> Result<Vec<Got>, Gone> {
+    pub(crate) async fn get_some(&mut self, queue: QueueId, most: usize) -> Result<Vec<Got>, Gone> {
         let Session { process, connection, channel, .. } = self.session;
         let numbers: Vec<u64> = (0..most).map(|_| REQUESTS | next()).collect();
         self.queues.insert(queue);
@@ -184,7 +153,9 @@ impl LocalChannel {
         let mut got = Vec::new();
         for _ in numbers {
             let answer = self.next(|event| match event {
-                ToChannel::Got { found, count, .. } => Some(Ok(Got::of(found.clone(), *count))),
+                ToChannel::Got { found, .. } => {
+                    Some(Ok(found.clone().map(|(offset, _, message, _)| Got { offset, message })))
+                }
                 ToChannel::Gone { .. } => Some(Err(Gone)),
                 _ => None,
             });
@@ -197,7 +168,12 @@ impl LocalChannel {
     ///
     /// # Errors
     /// The stream is gone.
-    pub async fn read(&mut self, stream: QueueId, from: ReadFrom, most: u32) -> Result<Vec<(Offset, Message)>, Gone> {
+    pub(crate) async fn read(
+        &mut self,
+        stream: QueueId,
+        from: ReadFrom,
+        most: u32,
+    ) -> Result<Vec<(Offset, Message)>, Gone> {
         let number = REQUESTS | next();
         let Session { process, connection, channel, .. } = self.session;
         let key = ConsumerKey { process, connection, channel, number };
@@ -225,37 +201,16 @@ impl LocalChannel {
         messages
     }
 
-    /// Deletes all ready messages and returns their number.
-    ///
-    /// # Errors
-    /// The queue is gone.
-    pub async fn purge(&mut self, queue: QueueId) -> Result<u64, Gone> {
-        let request = REQUESTS | next();
-        let Session { connection, channel, .. } = self.session;
-        match self.ask(queue, request, Local::Purge { connection, channel, request }).await? {
-            ToChannel::Purged { messages, .. } => Ok(messages),
-            _ => Err(Gone),
-        }
-    }
-
-    /// Closes a queue that is about to be deleted, if the conditions hold.
-    ///
-    /// # Errors
-    /// The queue is gone.
-    pub async fn close(&mut self, queue: QueueId, if_unused: bool, if_empty: bool) -> Result<Closing, Gone> {
-        let request = REQUESTS | next();
-        let Session { connection, channel, .. } = self.session;
-        match self.ask(queue, request, Local::Close { connection, channel, request, if_unused, if_empty }).await? {
-            ToChannel::Closed { closing, .. } => Ok(closing),
-            _ => Err(Gone),
-        }
-    }
-
     /// Settles messages that this channel got. They are gone for good when this returns.
     ///
     /// # Errors
     /// The queue was deleted, and the messages with it.
-    pub async fn settle(&mut self, queue: QueueId, offsets: Vec<Offset>, reason: SettleReason) -> Result<(), Gone> {
+    pub(crate) async fn settle(
+        &mut self,
+        queue: QueueId,
+        offsets: Vec<Offset>,
+        reason: SettleReason,
+    ) -> Result<(), Gone> {
         self.broker.submit(vec![(queue, Local::Settle(offsets, reason))]);
         self.wait_for(queue).await
     }
@@ -264,7 +219,7 @@ impl LocalChannel {
     ///
     /// # Errors
     /// The queue was deleted, and the messages with it.
-    pub async fn give_back(&mut self, queue: QueueId, offsets: Vec<Offset>) -> Result<(), Gone> {
+    pub(crate) async fn give_back(&mut self, queue: QueueId, offsets: Vec<Offset>) -> Result<(), Gone> {
         self.broker.submit(vec![(queue, Local::GiveBack(offsets))]);
         self.wait_for(queue).await
     }
@@ -280,13 +235,7 @@ impl LocalChannel {
         self.queues.insert(queue);
         self.broker.submit(vec![(queue, question)]);
         let answer = self.next(|event| match event {
-            ToChannel::Got { get, .. } if *get == number => Some(event.clone()),
-            ToChannel::Purged { request, .. }
-            | ToChannel::Counted { request, .. }
-            | ToChannel::Closed { request, .. }
-            | ToChannel::Gone { request }
-                if *request == number =>
-            {
+            ToChannel::Counted { request, .. } | ToChannel::Gone { request } if *request == number => {
                 Some(event.clone())
             }
             _ => None,

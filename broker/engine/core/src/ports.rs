@@ -17,7 +17,7 @@ use warren_shard::step::{Local, ToChannel};
 use crate::direct::Direct;
 use crate::events;
 use crate::passwords::Passwords;
-use crate::tally::{ExchangeTallies, Tallies};
+use crate::tally::ExchangeTallies;
 
 /// Events for the channels of one connection, in order; one item per turn of a shard. The queue has
 /// no bound of its own, but the channels limit what can arrive: publishes by their budget,
@@ -77,9 +77,6 @@ pub trait Broker: QueueAccess {
 
     /// The routing table of all virtual hosts. Each connection asks for it once.
     fn routing(&self) -> Arc<dyn Routing>;
-
-    /// Counts what this node's clients do, over AMQP and HTTP.
-    fn tallies(&self) -> Arc<Tallies>;
 
     /// Counts what this node's clients publish to exchanges.
     fn exchange_tallies(&self) -> Arc<ExchangeTallies>;

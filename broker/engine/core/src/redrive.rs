@@ -11,10 +11,10 @@ use warren_catalog::{State, Verb};
 use warren_replication::message::{Message, SettleReason};
 use warren_replication::types::{Offset, QueueId};
 
+use crate::alarm::{self, Blocked};
 use crate::first_death::{self, FirstDeath};
 use crate::local_channel::{Gone, LocalChannel, Outcome};
-use crate::local_publish::{PublishError, check_alarms};
-use crate::operations::Access;
+use crate::operations::{Access, OperationError};
 use crate::ports::Broker;
 use crate::routing::copies;
 
@@ -52,19 +52,30 @@ pub struct Redriven {
     pub more: u64,
 }
 
+/// Why a redrive cannot start or continue.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RedriveError {
+    /// The user lacks a permission.
+    #[error(transparent)]
+    Refused(#[from] OperationError),
+    /// A resource alarm is in effect.
+    #[error(transparent)]
+    Blocked(#[from] Blocked),
+}
+
 impl Redrive {
     /// Checks that the user may move the messages and that no alarm blocks publishers. A redrive
     /// repeats the check before each batch.
     ///
     /// # Errors
-    /// See [`PublishError`].
-    pub fn check(&self, broker: &dyn Broker) -> Result<(), PublishError> {
+    /// See [`RedriveError`].
+    pub fn check(&self, broker: &dyn Broker) -> Result<(), RedriveError> {
         let catalog = broker.catalog();
         if let Some(from) = catalog.queue(self.from) {
             self.access.check(&catalog, Verb::Read, &self.access.queue(&from.name))?;
         }
         self.access.check_any_queue(&catalog)?;
-        Ok(check_alarms(broker)?)
+        Ok(alarm::check(broker)?)
     }
 }
 

@@ -37,6 +37,8 @@ tally! {
     channels_closed,
     /// Consumers that were started.
     consumers,
+    /// Those of them that have ended.
+    consumers_closed,
     /// Messages published.
     published,
     /// Those of them that are to be confirmed.
@@ -46,7 +48,7 @@ tally! {
     /// Channels that have published something.
     publishers,
     /// Those of them that are closed.
-    publishers_gone,
+    publishers_closed,
     /// Publishes confirmed to clients that asked for confirms.
     confirmed,
     /// Publishes refused to such clients (`basic.nack`).
@@ -77,6 +79,31 @@ tally! {
     queues_created,
     /// Queues that clients deleted.
     queues_deleted,
+}
+
+impl Tally {
+    /// The number of current consumers.
+    #[must_use]
+    pub fn open_consumers(&self) -> u64 {
+        // Shared counters are read one at a time, so the second can be ahead of the first.
+        self.consumers.saturating_sub(self.consumers_closed)
+    }
+
+    /// The number of open channels that have published.
+    #[must_use]
+    pub fn open_publishers(&self) -> u64 {
+        self.publishers.saturating_sub(self.publishers_closed)
+    }
+}
+
+impl std::iter::Sum for Tally {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        let mut total = Self::default();
+        for mut part in parts {
+            total.fields().into_iter().zip(part.fields()).for_each(|(total, part)| *total += *part);
+        }
+        total
+    }
 }
 
 /// The tallies of all connections added up, including those that have ended.

@@ -1,8 +1,9 @@
-//! AMQP 0-9-1 as RabbitMQ serves it: the listener, one task for each connection, and the channels
-//! in it. [`warren_broker`] carries out what clients ask for.
+//! AMQP 0-9-1 as RabbitMQ serves it. This crate holds the protocol's state machine and maps its methods to the client
+//! layer, [`warren_clients`]. The codec is [`warren_amqp`].
 
-pub mod channel;
-pub mod connection;
-pub mod listener;
-mod proxied;
-pub mod tls;
+mod channel;
+mod connection;
+mod fault;
+mod output;
+
+pub use connection::{AmqpServer, Settings};

@@ -5,12 +5,14 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use warren_broker::local_publish::Blocked;
+use warren_broker::alarm::Blocked;
+use warren_broker::local_channel::Gone;
 use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 
 use warren_backup::BackupError;
+use warren_clients::ChannelError;
 use warren_definitions::policies::ChangeError;
 use warren_definitions::{ImportError, InputError};
 use warren_http_client::model::ErrorBody;
@@ -162,6 +164,24 @@ impl From<ProposalError> for ApiError {
 impl From<Blocked> for ApiError {
     fn from(blocked: Blocked) -> Self {
         Self::unavailable(blocked.to_string())
+    }
+}
+
+impl From<ChannelError> for ApiError {
+    fn from(error: ChannelError) -> Self {
+        match error {
+            ChannelError::Operation(error) => error.into(),
+            ChannelError::CatalogUnavailable(reason) => ProposalError::Unavailable(reason).into(),
+            ChannelError::QueueTimeout => Self::unavailable("timed out waiting for the queue: it may have no leader"),
+            ChannelError::QueueDeleted(_) => Gone.into(),
+            other => Self::bad_request(other.to_string()),
+        }
+    }
+}
+
+impl From<Gone> for ApiError {
+    fn from(gone: Gone) -> Self {
+        Self::not_found(gone.to_string())
     }
 }
 

@@ -1,20 +1,10 @@
-//! Query strings, the JSON bodies of Warren's own routes, and the timeout of requests to queues.
+//! Query strings and the JSON bodies of Warren's own routes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
 use crate::error::ApiError;
-
-/// How long a request waits for a queue.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Waits for a queue's response, for at most [`QUEUE_TIMEOUT`].
-pub(crate) async fn in_time<T>(response: impl Future<Output = T>) -> Result<T, ApiError> {
-    let late = |_| ApiError::unavailable("timed out waiting for the queue: it may have no leader");
-    tokio::time::timeout(QUEUE_TIMEOUT, response).await.map_err(late)
-}
 
 /// Parses the body of a route that only Warren has.
 pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {

@@ -8,14 +8,14 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use warren_backup::Backups;
-use warren_broker::local_publish::MessageLimits;
 use warren_broker::ports::ProposalError;
+use warren_clients::Clients;
 use warren_config::{Dialect, Network};
 use warren_http_client::model::LocalQueues;
 use warren_links::Links;
 use warren_metrics::Metrics;
 use warren_replication::types::NodeId;
-use warren_service::{BoxFuture, Cluster, Connections, Queues};
+use warren_service::{BoxFuture, Cluster, Queues};
 use warren_standby::Standby;
 use warren_trust::Trust;
 
@@ -35,8 +35,8 @@ pub struct Services {
     pub control: Arc<dyn Control>,
     /// The node's queue replicas.
     pub queues: Arc<dyn Queues>,
-    /// The node's client connections.
-    pub connections: Arc<dyn Connections>,
+    /// The client layer, with the open connections.
+    pub clients: Arc<Clients>,
     /// The shovels and federation links that run on the node.
     pub links: Arc<Links>,
     /// Metrics and the timeline.
@@ -82,10 +82,6 @@ pub struct Settings {
     pub dialect: Dialect,
     /// Whether `/metrics` at the HTTP address needs no login.
     pub public_metrics: bool,
-    /// The largest message that the node accepts.
-    pub message_limits: MessageLimits,
-    /// Users who may log in only from the node's own machine.
-    pub loopback_users: Vec<String>,
     /// The proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<Network>,
     /// The directory of the local test cluster, if drills may inject faults into this node.
@@ -98,7 +94,7 @@ pub(crate) struct Api {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) control: Arc<dyn Control>,
     pub(crate) queues: Arc<dyn Queues>,
-    pub(crate) connections: Arc<dyn Connections>,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) links: Arc<Links>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) backups: Backups,
@@ -113,13 +109,13 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(services: Services, settings: Settings, trust: Trust) -> Self {
-        let Services { cluster, control, queues, connections, links, metrics, backups, standby } = services;
+        let Services { cluster, control, queues, clients, links, metrics, backups, standby } = services;
         Self {
             peers: Arc::new(Peers::new(Arc::clone(&cluster), trust)),
             cluster,
             control,
             queues,
-            connections,
+            clients,
             links,
             metrics,
             backups,

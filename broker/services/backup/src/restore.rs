@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use warren_broker::alarm;
 use warren_broker::backup::{Record, Saved, decode, take};
 use warren_broker::local_channel::{LocalChannel, Outcome};
-use warren_broker::local_publish::check_alarms;
 use warren_broker::ports::Broker;
 use warren_catalog::State;
 use warren_http_client::model::Restored;
@@ -187,7 +187,7 @@ impl Restore {
         if offsets.is_empty() || self.result.refused.is_some() {
             return Ok(());
         }
-        check_alarms(&*self.broker)?;
+        alarm::check(&*self.broker)?;
         let queue = self.target.queue;
         let messages = messages.into_iter().map(|message| (vec![queue], message)).collect();
         let outcomes = self.channel.publish_each(messages).await;

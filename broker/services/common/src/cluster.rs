@@ -1,5 +1,6 @@
 //! The identity and health of the node and its cluster.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -78,6 +79,8 @@ pub struct NodeStats {
     pub links_up: u64,
     /// Counters of client activity since the node started.
     pub tally: Tally,
+    /// The same counters for each protocol, by its label in metrics.
+    pub protocols: BTreeMap<&'static str, Tally>,
     /// Open channels.
     pub channels: u64,
     /// Consumers of clients that are connected to this node.

@@ -1,7 +1,6 @@
 //! The view of the running node that services and the HTTP API share. The node implements the traits.
 
 mod cluster;
-mod connections;
 pub mod globals;
 mod peers;
 mod queues;
@@ -11,7 +10,6 @@ pub mod testing;
 use std::pin::Pin;
 
 pub use cluster::{Cluster, NodeStats, NotServing, node_name};
-pub use connections::{Client, CloseReason, Connections};
 pub use peers::PeerError;
 pub use queues::Queues;
 

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
-use warren_broker::clients::ConnectionReport;
 use warren_broker::direct::Direct;
 use warren_broker::passwords::Passwords;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::ScheduledMessage;
-use warren_broker::tally::{ExchangeTallies, Tallies, Tally};
+use warren_broker::tally::{ExchangeTallies, Tally};
 use warren_broker::traces::Noted;
 use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
@@ -23,7 +22,7 @@ use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
 use warren_shard::step::{Local, QueueStatus, Totals};
 use warren_store::CommitStats;
 
-use crate::{BoxFuture, Client, CloseReason, Cluster, Connections, NodeStats, Queues};
+use crate::{BoxFuture, Cluster, NodeStats, Queues};
 
 /// A cluster of one node.
 pub struct FakeCluster {
@@ -34,7 +33,6 @@ pub struct FakeCluster {
     statuses: Mutex<Vec<QueueStatus>>,
     passwords: Passwords,
     direct: Direct,
-    tallies: Arc<Tallies>,
     exchange_tallies: Arc<ExchangeTallies>,
     events: warren_broker::events::Events,
 }
@@ -80,7 +78,6 @@ impl FakeCluster {
             statuses: Mutex::default(),
             passwords: Passwords::default(),
             direct: Direct::new(NodeId(1)),
-            tallies: Arc::default(),
             exchange_tallies: Arc::default(),
             events: warren_broker::events::Events::new().0,
         };
@@ -170,10 +167,6 @@ impl Broker for FakeCluster {
         Arc::new(Routes::default())
     }
 
-    fn tallies(&self) -> Arc<Tallies> {
-        Arc::clone(&self.tallies)
-    }
-
     fn exchange_tallies(&self) -> Arc<ExchangeTallies> {
         Arc::clone(&self.exchange_tallies)
     }
@@ -260,6 +253,7 @@ impl Cluster for FakeCluster {
             links_up: 2,
             channels: 4,
             tally: Tally { published: 7, ..Tally::default() },
+            protocols: [("amqp091", Tally { published: 7, ..Tally::default() })].into(),
             commits: CommitStats { commits: 5, total: 500_000, by_time, ..CommitStats::default() },
             resources: Resources { memory_used: 1, memory_limit: 2, disk_free: 3, disk_free_limit: 4 },
             policy_file: Some(true),
@@ -283,19 +277,5 @@ impl Queues for FakeCluster {
 
     fn traces(&self, _: &[u8]) -> Vec<Noted> {
         Vec::new()
-    }
-}
-
-impl Connections for FakeCluster {
-    fn reports(&self, _: &dyn Fn(&Client<'_>) -> bool) -> BoxFuture<'_, Vec<ConnectionReport>> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
-
-    fn identify(&self, _: u64) -> Option<(String, String)> {
-        None
-    }
-
-    fn close(&self, _: CloseReason<'_>) -> usize {
-        0
     }
 }

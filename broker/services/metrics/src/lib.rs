@@ -9,8 +9,9 @@ pub mod timeline;
 
 use std::sync::Arc;
 
+use warren_clients::Registry;
 use warren_membership::Membership;
-use warren_service::{Cluster, Connections, Queues};
+use warren_service::{Cluster, Queues};
 
 pub use prometheus::Scope;
 pub use sampler::Sampler;
@@ -20,7 +21,7 @@ use timeline::Timeline;
 pub struct Metrics {
     cluster: Arc<dyn Cluster>,
     queues: Arc<dyn Queues>,
-    connections: Arc<dyn Connections>,
+    registry: Arc<Registry>,
     /// Rates and history of the node and of the queues that it leads.
     pub sampler: Sampler,
     /// Recent events in the cluster.
@@ -30,8 +31,8 @@ pub struct Metrics {
 impl Metrics {
     /// Creates the service. It has no samples until [`Metrics::run`] or [`Metrics::sample`] is called.
     #[must_use]
-    pub fn new(cluster: Arc<dyn Cluster>, queues: Arc<dyn Queues>, connections: Arc<dyn Connections>) -> Self {
-        Self { cluster, queues, connections, sampler: Sampler::default(), timeline: Timeline::default() }
+    pub fn new(cluster: Arc<dyn Cluster>, queues: Arc<dyn Queues>, registry: Arc<Registry>) -> Self {
+        Self { cluster, queues, registry, sampler: Sampler::default(), timeline: Timeline::default() }
     }
 
     /// Takes one sample of the node and its queues.

@@ -47,6 +47,7 @@ impl OperationError {
     ///
     /// # Errors
     /// [`OperationError::PreconditionFailed`], with RabbitMQ's text.
+    #[inline]
     pub fn check_size(part: &str, size: u64, max_size: u64) -> Result<(), Self> {
         if size <= max_size {
             return Ok(());

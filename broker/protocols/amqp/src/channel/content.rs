@@ -4,11 +4,11 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp::{Arguments as _, BASIC, ContentHeader, Method, Payload, basic};
 use warren_broker::operations::OperationError;
 
-use crate::connection::fault::Fault;
+use crate::fault::Fault;
 
 /// A client's command on a channel.
 #[derive(Debug)]
-pub enum Command {
+pub(super) enum Command {
     /// A method without content.
     Method(Method),
     /// A complete publish.
@@ -16,9 +16,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// About how many octets of memory it keeps alive.
-    #[must_use]
-    pub fn weight(&self) -> usize {
+    /// The approximate memory that the command retains, in bytes.
+    pub(super) fn weight(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::Method(_) => 0,
@@ -29,21 +28,21 @@ impl Command {
 
 /// `basic.publish` with its content.
 #[derive(Debug)]
-pub struct Publish {
+pub(super) struct Publish {
     /// The method, with exchange and routing key.
-    pub method: basic::Publish,
+    pub(super) method: basic::Publish,
     /// Property flags and list as received.
-    pub properties: Bytes,
+    pub(super) properties: Bytes,
     /// The complete body.
-    pub body: Bytes,
+    pub(super) body: Bytes,
 }
 
 /// RabbitMQ's text, which it also uses if the body is longer than the header says.
-const WANTS_BODY: &str = "expected content body, got non content body frame instead";
+const EXPECTED_BODY: &str = "expected content body, got non content body frame instead";
 
-/// What has arrived of the next command.
+/// The frames of the next command that have arrived.
 #[derive(Debug, Default)]
-pub enum Incoming {
+pub(super) enum Incoming {
     /// Nothing. The next frame must be a method.
     #[default]
     Method,
@@ -56,7 +55,7 @@ pub enum Incoming {
 /// A publish whose body is incomplete. Its parts are kept as they arrive, so that a header cannot
 /// make the broker allocate memory just by announcing a large size.
 #[derive(Debug)]
-pub struct Partial {
+pub(super) struct Partial {
     method: basic::Publish,
     properties: Bytes,
     parts: Vec<Bytes>,
@@ -67,8 +66,8 @@ impl Incoming {
     /// Takes a frame. Returns the command if it is now complete.
     ///
     /// # Errors
-    /// A frame out of turn closes the connection. A message above `max_size` closes the channel.
-    pub fn on_frame(&mut self, payload: Payload, max_size: u64) -> Result<Option<Command>, Fault> {
+    /// An unexpected frame closes the connection. A message above `max_size` closes the channel.
+    pub(super) fn on_frame(&mut self, payload: Payload, max_size: u64) -> Result<Option<Command>, Fault> {
         match (std::mem::take(self), payload) {
             (Self::Method, Payload::Method(Method::BasicPublish(method))) => {
                 *self = Self::Header(Box::new(method));
@@ -83,7 +82,7 @@ impl Incoming {
                 "expected content header for class {BASIC}, got non content header frame instead"
             ))
             .in_method(basic::Publish::ID)),
-            (Self::Body(_), _) => Err(Fault::unexpected_frame(WANTS_BODY).in_method(basic::Publish::ID)),
+            (Self::Body(_), _) => Err(Fault::unexpected_frame(EXPECTED_BODY).in_method(basic::Publish::ID)),
         }
     }
 
@@ -111,7 +110,7 @@ impl Incoming {
 
     fn on_body(&mut self, mut partial: Box<Partial>, part: Bytes) -> Result<Option<Command>, Fault> {
         let Some(missing) = partial.missing.checked_sub(part.len() as u64) else {
-            return Err(Fault::unexpected_frame(WANTS_BODY).in_method(basic::Publish::ID));
+            return Err(Fault::unexpected_frame(EXPECTED_BODY).in_method(basic::Publish::ID));
         };
         partial.missing = missing;
         if missing > 0 {
@@ -150,12 +149,12 @@ mod tests {
         Payload::Method(Method::BasicPublish(basic::Publish::default()))
     }
 
-    fn body(octets: &[u8]) -> Payload {
-        Payload::Body(Bytes::copy_from_slice(octets))
+    fn body(bytes: &[u8]) -> Payload {
+        Payload::Body(Bytes::copy_from_slice(bytes))
     }
 
     #[test]
-    fn frames_out_of_turn_are_refused() {
+    fn unexpected_frames_are_rejected() {
         let other_class =
             Payload::Header(ContentHeader { class: 10, body_size: 1, properties: Bytes::from_static(&[0, 0]) });
         for frames in [
@@ -190,7 +189,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bodies_are_put_together_as_sent(parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 0..9)) {
+        fn bodies_are_assembled_as_sent(parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 0..9)) {
             let whole = parts.concat();
             let mut incoming = Incoming::default();
             prop_assert!(incoming.on_frame(publish(), 100).unwrap().is_none());

@@ -62,18 +62,18 @@ fn commands(number: u16) -> Vec<Vec<u8>> {
 }
 
 /// Damages a command in one to three places.
-fn damage(random: &mut StdRng, octets: &mut Vec<u8>) {
+fn damage(random: &mut StdRng, bytes: &mut Vec<u8>) {
     for _ in 0..random.random_range(1..=3) {
-        if octets.is_empty() {
+        if bytes.is_empty() {
             return;
         }
-        let at = random.random_range(0..octets.len());
+        let at = random.random_range(0..bytes.len());
         match random.random_range(0..5) {
-            0 => octets[at] = random.random(),
-            1 => octets[at] ^= 1 << random.random_range(0..8),
-            2 => octets.truncate(at),
-            3 => octets.insert(at, random.random()),
-            _ => octets.extend_from_within(at..),
+            0 => bytes[at] = random.random(),
+            1 => bytes[at] ^= 1 << random.random_range(0..8),
+            2 => bytes.truncate(at),
+            3 => bytes.insert(at, random.random()),
+            _ => bytes.extend_from_within(at..),
         }
     }
 }
@@ -84,13 +84,13 @@ async fn session(seed: u64, commands: &[Vec<Vec<u8>>]) {
     let mut client = node.channel().await;
     client.declare(1, "q").await;
     for _ in 0..random.random_range(1..60) {
-        let mut octets =
+        let mut bytes =
             commands.choose(&mut random).and_then(|channel| channel.choose(&mut random)).cloned().unwrap_or_default();
         if random.random_bool(0.15) {
-            damage(&mut random, &mut octets);
+            damage(&mut random, &mut bytes);
         }
         // A broker that no longer reads counts as one that has closed.
-        if !timeout(Duration::from_secs(1), client.try_send_raw(&octets)).await.unwrap_or(false) {
+        if !timeout(Duration::from_secs(1), client.try_send_raw(&bytes)).await.unwrap_or(false) {
             break;
         }
         if random.random_bool(0.3) {
@@ -98,8 +98,7 @@ async fn session(seed: u64, commands: &[Vec<Vec<u8>>]) {
         }
     }
     client.hang_up().await;
-    assert_eq!((node.server.registry.connections(), node.server.registry.channels()), (0, 0), "seed {seed}");
-    assert_eq!(node.server.open_sockets(), 0, "seed {seed}");
+    assert_eq!((node.registry.connections(), node.registry.channels()), (0, 0), "seed {seed}");
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn check_address(parts: &Parts, api: &Api, name: &str) -> Result<(), ApiError> {
 /// of users on their own machines.
 fn may_ask_from(parts: &Parts, api: &Api, user: &str, caller: Caller) -> bool {
     let from = caller.address.ip();
-    if caller.is_node || is_allowed_from(&api.settings.loopback_users, user, from) {
+    if caller.is_node || is_allowed_from(&api.clients.settings().loopback_users, user, from) {
         return true;
     }
     parts.uri.path().starts_with(peers::PREFIX)

@@ -9,10 +9,10 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::hashes;
-use warren_broker::local_channel::{LocalChannel, Outcome};
-use warren_broker::local_publish::Publish;
+use warren_clients::ChannelError;
+use warren_clients::channel::{Disposition, Publish};
+use warren_clients::request::Published;
 use warren_definitions::fields::{Body, Field, Kind, required};
-use warren_replication::message::SettleReason;
 
 use crate::auth::access::log_in_to_page;
 use crate::auth::authentication::log_in;
@@ -21,7 +21,7 @@ use crate::error::ApiError;
 use crate::handlers::messages;
 use crate::handlers::queues::change;
 use crate::listing::Listing;
-use crate::request::{Query, in_time};
+use crate::request::Query;
 use crate::state::Api;
 
 /// Fields of the management page's login form.
@@ -140,24 +140,23 @@ pub(crate) async fn aliveness(
     Path(vhost): Path<String>,
 ) -> Result<Response, ApiError> {
     change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
-    let queue = messages::queue(&api, &user, &vhost, ALIVE)?;
-    let mut channel = LocalChannel::open(api.cluster.clone());
+    messages::queue(&api, &user, &vhost, ALIVE)?;
     let message = Publish {
         routing_key: ShortStr::from_static(ALIVE),
         properties: warren_amqp::PropertiesBuilder::default().encode(),
         body: Bytes::from_static(b"test_message"),
+        mandatory: true,
         ..Publish::default()
     };
-    let alive = async {
-        let kept = messages::send(&api, &user, &vhost, message).await?.outcome == Outcome::Kept;
-        let got = in_time(channel.get(queue)).await?;
-        if let Ok(Some(got)) = &got {
-            // The check succeeds even if the queue was deleted meanwhile.
-            let _ = in_time(channel.settle(queue, vec![got.offset], SettleReason::Acked)).await?;
-        }
-        Ok::<bool, ApiError>(kept && got.is_ok())
+    let is_confirmed = messages::send(&api, &user, &vhost, message).await? == Published::Confirmed;
+    let mut channel = messages::channel(&api, &user, &vhost);
+    let is_readable = match channel.get(ALIVE).await {
+        Ok(_) => true,
+        Err(ChannelError::QueueDeleted(_)) => false,
+        Err(error) => return Err(error.into()),
     };
-    Ok(match alive.await? {
+    channel.settle_all(Disposition::Ack).await?;
+    Ok(match is_confirmed && is_readable {
         true => Json(json!({"status": "ok"})).into_response(),
         false => {
             let reason = json!({"status": "failed", "reason": "the test message could not be published and consumed"});

@@ -10,14 +10,13 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::arguments::from_wire;
-use warren_broker::clients::{ChannelReport, ConnectionReport, ConsumerReport, Introduction};
 use warren_catalog::{Queue, State, Value as Argument};
+use warren_clients::report::{ChannelReport, ConnectionInfo, ConnectionReport, ConsumerReport};
 use warren_definitions::arguments::to_json;
 use warren_definitions::fields;
 use warren_definitions::fields::{Field, optional};
 use warren_metrics::node_metrics::message_counts;
 use warren_replication::types::QueueId;
-use warren_service::Client;
 
 use crate::auth::User;
 use crate::error::{ApiError, refusal};
@@ -117,13 +116,13 @@ impl Wanted {
     }
 
     /// Whether anything of this connection may be listed.
-    fn is_for(&self, client: &Client<'_>) -> bool {
+    fn is_for(&self, client: &ConnectionInfo) -> bool {
         match &self.of {
             Of::All | Of::Queue(_) => true,
-            Of::Vhost(vhost) => client.vhost == vhost,
-            Of::User(user) => client.user == user,
-            Of::Connection(name) => client.name == name,
-            Of::Channel(name) => name.strip_prefix(client.name).is_some_and(|rest| rest.starts_with(" (")),
+            Of::Vhost(vhost) => client.vhost == *vhost,
+            Of::User(user) => client.user == *user,
+            Of::Connection(name) => client.name == *name,
+            Of::Channel(name) => name.strip_prefix(&client.name).is_some_and(|rest| rest.starts_with(" (")),
         }
     }
 
@@ -140,8 +139,8 @@ pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Res
 }
 
 async fn run_here(api: &Api, user: &User, wanted: &Wanted) -> Part {
-    let may_see = |client: &Client<'_>| user.is_monitor() || client.user == user.name;
-    let reports = api.connections.reports(&|client| may_see(client) && wanted.is_for(client));
+    let may_see = |client: &ConnectionInfo| user.is_monitor() || client.user == user.name;
+    let reports = api.clients.registry().reports(&|client| may_see(client) && wanted.is_for(client));
     let reports = reports.await;
     let active = active(api, user, wanted, &reports).await;
     let now = Instant::now();
@@ -196,22 +195,22 @@ fn rows(
     active: &Active,
     now: Instant,
 ) -> Vec<Map<String, Value>> {
-    let who = &*report.who;
+    let info = &*report.info;
     if wanted.kind == Kind::Connections {
         return vec![connection_row(api, report, now)];
     }
     let consumers = |report: &ChannelReport| {
-        let channel = channel_details(api, who, report);
+        let channel = channel_details(api, info, report);
         let consumers = report.consumers.iter().filter(|consumer| wanted.consumes(consumer));
-        consumers.map(|report| consumer(catalog, &who.vhost, &channel, report, active)).collect::<Vec<_>>()
+        consumers.map(|report| consumer(catalog, &info.vhost, &channel, report, active)).collect::<Vec<_>>()
     };
     if wanted.kind == Kind::Consumers {
         return report.channels.iter().flat_map(consumers).map(object).collect();
     }
-    let channels = report.channels.iter().map(|report| (channel_name(who, report), report));
+    let channels = report.channels.iter().map(|report| (channel_name(info, report), report));
     let channels = channels.filter(|(name, _)| !matches!(&wanted.of, Of::Channel(wanted) if wanted != name));
     let row = |(name, report): (String, &ChannelReport)| {
-        let mut row = channel_row(api, who, name, report, now);
+        let mut row = channel_row(api, info, name, report, now);
         if let Of::Channel(_) = wanted.of {
             row.extend(object(json!({"consumer_details": consumers(report), "publishes": [], "deliveries": []})));
         }
@@ -221,21 +220,21 @@ fn rows(
 }
 
 fn connection_row(api: &Api, report: &ConnectionReport, now: Instant) -> Map<String, Value> {
-    let who = &*report.who;
+    let info = &*report.info;
     let node = api.cluster.name();
-    let rates = api.rates.of(&who.name, &[report.received, report.sent], now);
-    let since = who.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let rates = api.rates.of(&info.name, &[report.received, report.sent], now);
+    let since = info.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let mut row = json!({
-        "name": who.name, "vhost": who.vhost, "user": shown_user(who), "user_who_performed_action": shown_user(who),
-        "node": node, "protocol": "AMQP 0-9-1", "connected_at": since, "client_properties": to_json(&from_wire(&who.properties)),
-        "type": if who.addresses.is_some() { "network" } else { "direct" },
+        "name": info.name, "vhost": info.vhost, "user": shown_user(info), "user_who_performed_action": shown_user(info),
+        "node": node, "protocol": info.protocol.name, "connected_at": since, "client_properties": to_json(&from_wire(&info.properties)),
+        "type": if info.addresses.is_some() { "network" } else { "direct" },
     });
-    if let (Some((peer, local)), Value::Object(row)) = (who.addresses, &mut row) {
-        let tls = who.tls.as_ref();
+    if let (Some((peer, local)), Value::Object(row)) = (info.addresses, &mut row) {
+        let tls = info.tls.as_ref();
         let text = |text: Option<&String>| text.map_or(Value::Null, |text| text.as_str().into());
         row.extend(object(json!({
-            "state": report.state, "auth_mechanism": who.mechanism, "channel_max": who.channel_max,
-            "channels": report.channels.len(), "frame_max": who.frame_max, "timeout": who.heartbeat,
+            "state": report.state, "auth_mechanism": info.mechanism, "channel_max": info.tuning.channel_max,
+            "channels": report.channels.len(), "frame_max": info.tuning.frame_max, "timeout": info.tuning.heartbeat,
             "peer_host": peer.ip().to_canonical().to_string(), "peer_port": peer.port(),
             "host": local.ip().to_canonical().to_string(), "port": local.port(),
             "recv_oct": report.received, "recv_oct_details": {"rate": rates[0]},
@@ -244,7 +243,7 @@ fn connection_row(api: &Api, report: &ConnectionReport, now: Instant) -> Map<Str
             "ssl_cipher": text(tls.map(|tls| &tls.cipher)), "ssl_hash": null, "ssl_key_exchange": null,
             "peer_cert_subject": null, "peer_cert_issuer": null, "peer_cert_validity": null,
         })));
-        if let Some(name) = who.properties.get("connection_name").and_then(|name| name.as_str().map(str::to_owned)) {
+        if let Some(name) = info.properties.get("connection_name").and_then(|name| name.as_str().map(str::to_owned)) {
             row.insert("user_provided_name".to_owned(), name.into());
         }
     }
@@ -252,52 +251,52 @@ fn connection_row(api: &Api, report: &ConnectionReport, now: Instant) -> Map<Str
 }
 
 /// The user's name, or `none`, as in RabbitMQ, if there is no user.
-fn shown_user(who: &Introduction) -> &str {
-    if who.user.is_empty() { "none" } else { &who.user }
+fn shown_user(info: &ConnectionInfo) -> &str {
+    if info.user.is_empty() { "none" } else { &info.user }
 }
 
 fn object(value: Value) -> Map<String, Value> {
     if let Value::Object(object) = value { object } else { Map::new() }
 }
 
-fn channel_name(who: &Introduction, report: &ChannelReport) -> String {
-    format!("{} ({})", who.name, report.number)
+fn channel_name(info: &ConnectionInfo, report: &ChannelReport) -> String {
+    format!("{} ({})", info.name, report.number)
 }
 
 /// The client's address and port, as RabbitMQ shows them with channels.
-fn peer(who: &Introduction) -> (Value, Value) {
-    who.addresses.map_or((Value::from("undefined"), Value::from(0)), |(peer, _)| {
+fn peer(info: &ConnectionInfo) -> (Value, Value) {
+    info.addresses.map_or((Value::from("undefined"), Value::from(0)), |(peer, _)| {
         (peer.ip().to_canonical().to_string().into(), peer.port().into())
     })
 }
 
 fn channel_row(
     api: &Api,
-    who: &Introduction,
+    info: &ConnectionInfo,
     name: String,
     report: &ChannelReport,
     now: Instant,
 ) -> Map<String, Value> {
-    let ((host, port), user) = (peer(who), shown_user(who));
-    let stats = counted(message_counts(&report.tally), |counts| api.rates.of(&name, counts, now));
+    let ((host, port), user) = (peer(info), shown_user(info));
+    let stats = counted(message_counts(&report.counters), |counts| api.rates.of(&name, counts, now));
     object(json!({
-        "name": name, "number": report.number, "vhost": who.vhost, "user": user, "user_who_performed_action": user,
+        "name": name, "number": report.number, "vhost": info.vhost, "user": user, "user_who_performed_action": user,
         "node": api.cluster.name(), "state": "running", "confirm": report.confirms,
         "transactional": report.is_transactional, "prefetch_count": report.prefetch,
         "global_prefetch_count": report.channel_prefetch, "consumer_count": report.consumers.len(),
         "messages_unacknowledged": report.unacked, "messages_unconfirmed": report.unconfirmed,
         "messages_uncommitted": report.uncommitted.0, "acks_uncommitted": report.uncommitted.1,
-        "pending_raft_commands": 0, "connection_details": {"name": who.name, "peer_host": host, "peer_port": port},
+        "pending_raft_commands": 0, "connection_details": {"name": info.name, "peer_host": host, "peer_port": port},
         "message_stats": stats,
     }))
 }
 
 /// The channel of a consumer.
-fn channel_details(api: &Api, who: &Introduction, report: &ChannelReport) -> Value {
-    let (host, port) = peer(who);
+fn channel_details(api: &Api, info: &ConnectionInfo, report: &ChannelReport) -> Value {
+    let (host, port) = peer(info);
     json!({
-        "name": channel_name(who, report), "number": report.number, "node": api.cluster.name(),
-        "user": shown_user(who), "connection_name": who.name, "peer_host": host, "peer_port": port,
+        "name": channel_name(info, report), "number": report.number, "node": api.cluster.name(),
+        "user": shown_user(info), "connection_name": info.name, "peer_host": host, "peer_port": port,
     })
 }
 
@@ -456,10 +455,10 @@ pub(crate) async fn close_here(user: User, Shared(api): Shared<Api>, uri: Uri) -
 fn close(api: &Api, user: &User, query: &Query) -> usize {
     let reason = query.text("reason").unwrap_or("Closed via management plugin").to_owned();
     let (name, whose) = (query.text("name"), query.text("user"));
-    api.connections.close(&|known: &str, of: &str| {
-        let may = user.is_administrator() || of == user.name;
-        let meant = name.is_some_and(|name| name == known) || whose.is_some_and(|whose| whose == of);
-        (may && meant).then(|| reason.clone())
+    api.clients.registry().close(|connection, _| {
+        let may_close = user.is_administrator() || connection.user == user.name;
+        let is_selected = name == Some(&connection.name) || whose == Some(&connection.user);
+        (may_close && is_selected).then(|| reason.clone())
     })
 }
 

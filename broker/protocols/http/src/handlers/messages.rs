@@ -1,31 +1,30 @@
 //! Publishes messages and fetches them from queues over HTTP.
 
+use std::time::Duration;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::BytesMut;
 use serde_json::{Map, Value, json};
 use warren_amqp::{Properties, PropertiesBuilder, ShortStr};
 use warren_broker::arguments::{from_wire, to_wire};
-use warren_broker::delivery;
-use warren_broker::firehose::Traced;
-use warren_broker::local_channel::{Gone, Got, LocalChannel, Outcome};
-use warren_broker::local_publish::{self, Publish, PublishError, Published};
-use warren_broker::operations::{OperationError, Operations, Routes};
-use warren_broker::tally::Tally;
+use warren_broker::operations::{OperationError, Operations};
 use warren_catalog::{Refusal, Verb};
+use warren_clients::ChannelError;
+use warren_clients::channel::{Disposition, Fetched, Publish};
+use warren_clients::report::Protocol;
+use warren_clients::request::{PublishError, Published, RequestChannel};
 use warren_definitions::arguments::{from_json, to_json};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
-use warren_replication::message::{Message, SettleReason};
-use warren_replication::types::{Offset, QueueId};
+use warren_replication::message::Message;
+use warren_replication::types::QueueId;
 
 use crate::auth::User;
 use crate::auth::audit::Entry;
 use crate::error::{ApiError, refusal};
 use crate::handlers::exchanges::name_of;
-use crate::request::in_time;
 use crate::state::Api;
 
 /// Fields of the body that publishes a message.
@@ -45,8 +44,20 @@ pub(crate) const GET: &[Field] = &[
 ];
 
 /// Limits on how many messages one request fetches, and on the bytes of their bodies.
-const MOST_MESSAGES: usize = 10_000;
-const MOST_OCTETS: usize = 64 << 20;
+const MAX_MESSAGES: usize = 10_000;
+const MAX_BYTES: usize = 64 << 20;
+
+/// How long a request waits for a queue.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// As in RabbitMQ, messages that pass through the API count as AMQP 0-9-1 in metrics.
+const PROTOCOL: Protocol = Protocol { name: "HTTP", event_name: "http", metrics_label: "amqp091" };
+
+/// Opens a channel of the client layer as the user.
+pub(crate) fn channel(api: &Api, user: &User, vhost: &str) -> RequestChannel {
+    let name = format!("<{}.http>", api.cluster.name());
+    RequestChannel::open(api.clients.clone(), &PROTOCOL, name, user.access(vhost), QUEUE_TIMEOUT)
+}
 
 pub(crate) async fn publish(
     user: User,
@@ -60,38 +71,25 @@ pub(crate) async fn publish(
     let short =
         |text: &str| ShortStr::try_from(text.to_owned()).map_err(|_| ApiError::bad_request("a name is too long"));
     let (exchange, routing_key) = (short(name_of(&path))?, short(body.text_or_empty("routing_key"))?);
-    let Published { routed, outcome } =
-        send(&api, &user, &vhost, Publish { exchange, routing_key, properties, body: payload }).await?;
-    if outcome != Outcome::Kept {
-        return Err(ApiError::unavailable("a queue rejected the message: it is full or was deleted"));
+    match send(&api, &user, &vhost, Publish { exchange, routing_key, properties, body: payload, mandatory: true })
+        .await?
+    {
+        Published::Rejected => Err(ApiError::unavailable("a queue rejected the message: it is full or was deleted")),
+        published => Ok(Json(json!({ "routed": published == Published::Confirmed }))),
     }
-    Ok(Json(json!({ "routed": routed })))
 }
 
 /// Publishes a message as the user. Every route that publishes goes through here.
 pub(crate) async fn send(api: &Api, user: &User, vhost: &str, publish: Publish) -> Result<Published, ApiError> {
-    let (access, limits) = (user.access(vhost), api.settings.message_limits);
-    let published = local_publish::publish(api.cluster.clone(), &access, limits, traced(api, user, vhost), publish);
-    in_time(published).await?.map_err(refused)
-}
-
-/// What the firehose's copies of messages say about their sender; `None` if this virtual host is
-/// not traced.
-fn traced(api: &Api, user: &User, vhost: &str) -> Option<Traced> {
-    api.cluster.routing().is_traced(vhost).then(|| Traced {
-        node: api.cluster.name().to_owned(),
-        vhost: vhost.to_owned(),
-        connection: format!("<{}.http>", api.cluster.name()),
-        user: user.name.clone(),
+    channel(api, user, vhost).publish(publish).await.map_err(|error| match error {
+        PublishError::Channel(ChannelError::Operation(error)) => refused(error),
+        PublishError::Channel(error) => error.into(),
+        PublishError::Blocked(blocked) => blocked.into(),
     })
 }
 
 /// The error that an AMQP client would get, with its code.
-pub(crate) fn refused(error: PublishError) -> ApiError {
-    let error = match error {
-        PublishError::Refused(error) => error,
-        PublishError::Blocked(blocked) => return blocked.into(),
-    };
+pub(crate) fn refused(error: OperationError) -> ApiError {
     let reason = error.to_string();
     match error {
         OperationError::AccessRefused(_) => ApiError::bad_request(format!("403 ACCESS_REFUSED - {reason}")),
@@ -107,7 +105,7 @@ fn payload(body: &Body) -> Result<Bytes, ApiError> {
     match body.text_or_empty("payload_encoding") {
         "string" => Ok(payload.to_owned().into()),
         "base64" => match STANDARD.decode(payload) {
-            Ok(octets) => Ok(octets.into()),
+            Ok(bytes) => Ok(bytes.into()),
             Err(error) => Err(ApiError::bad_request(format!("not_base64: {error}"))),
         },
         other => Err(ApiError::bad_request(format!("unsupported_encoding: {other}, expected string or base64"))),
@@ -115,14 +113,14 @@ fn payload(body: &Body) -> Result<Bytes, ApiError> {
 }
 
 /// Reads message properties by their names. Unknown ones are ignored.
-fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> {
-    let text = |key: &str| match said.get(key) {
+fn properties(fields: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> {
+    let text = |key: &str| match fields.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if text.len() <= u8::MAX.into() => Ok(Some(Bytes::from(text.clone()))),
         Some(Value::String(_)) => Err(ApiError::bad_request(format!("{key} is longer than 255 bytes"))),
         Some(_) => Err(ApiError::bad_request(format!("not_string: {key}"))),
     };
-    let number = |key: &str| match said.get(key) {
+    let number = |key: &str| match fields.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(value) => value.as_u64().map(Some).ok_or_else(|| ApiError::bad_request(format!("not_int: {key}"))),
     };
@@ -130,7 +128,7 @@ fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> 
         let small = number(key)?.map(u8::try_from).transpose();
         small.map_err(|_| ApiError::bad_request(format!("{key} must be at most 255")))
     };
-    let headers = match said.get("headers") {
+    let headers = match fields.get("headers") {
         None | Some(Value::Null) => None,
         Some(Value::Object(headers)) => {
             let headers = from_json(headers)?;
@@ -156,37 +154,20 @@ fn properties(said: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> 
     })
 }
 
-/// What happens to messages after they were fetched.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Afterwards {
-    /// They return to their places in the queue.
-    Back,
-    /// They are removed, as if acknowledged.
-    Acked,
-    /// They are removed, as if rejected, which may dead-letter them.
-    Rejected,
-}
-
-impl Afterwards {
-    fn of(mode: &str) -> Result<Self, ApiError> {
-        match mode {
-            "ack_requeue_true" | "reject_requeue_true" => Ok(Self::Back),
-            "ack_requeue_false" => Ok(Self::Acked),
-            "reject_requeue_false" => Ok(Self::Rejected),
-            other => {
-                let known = "ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false";
-                Err(ApiError::bad_request(format!("unknown ackmode '{other}', expected {known}")))
-            }
+/// Parses `ackmode`, which determines what happens to the fetched messages.
+fn disposition(mode: &str) -> Result<Disposition, ApiError> {
+    match mode {
+        "ack_requeue_true" | "reject_requeue_true" => Ok(Disposition::Requeue),
+        "ack_requeue_false" => Ok(Disposition::Ack),
+        "reject_requeue_false" => Ok(Disposition::Reject),
+        other => {
+            let known = "ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false";
+            Err(ApiError::bad_request(format!("unknown ackmode '{other}', expected {known}")))
         }
     }
 }
 
-/// The error for a queue that was deleted during a request.
-pub(crate) fn gone(gone: Gone) -> ApiError {
-    ApiError::not_found(gone.to_string())
-}
-
-/// Finds a queue, and checks that the user may fetch messages from it.
+/// Finds a queue and checks that the user may fetch messages from it, with the errors of RabbitMQ's API.
 pub(crate) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> Result<QueueId, ApiError> {
     let catalog = api.cluster.catalog();
     if let Err(missing) = catalog.queue_named(vhost, name) {
@@ -211,67 +192,42 @@ pub(crate) async fn get(
     bytes: Bytes,
 ) -> Result<Json<Vec<Value>>, ApiError> {
     let body = Body::read(&bytes, GET)?;
-    let afterwards = Afterwards::of(body.text_or_empty("ackmode"))?;
+    let disposition = disposition(body.text_or_empty("ackmode"))?;
     let as_text = match body.text_or_empty("encoding") {
         "auto" => true,
         "base64" => false,
         _ => return Err(ApiError::bad_request("Unsupported encoding. Please use auto or base64.")),
     };
-    let count = usize::try_from(body.number("count").unwrap_or_default()).unwrap_or(0).min(MOST_MESSAGES);
-    let truncate = body.number("truncate").and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX);
-    let queue = queue(&api, &user, &vhost, &name)?;
-    let mut channel = LocalChannel::open(api.cluster.clone());
-    let (traced, routes) =
-        (traced(&api, &user, &vhost), Routes::new(api.cluster.routing(), api.cluster.exchange_tallies()));
-    let (mut taken, mut shown, mut octets) = (Vec::<Offset>::new(), Vec::new(), 0);
-    let mut tally = Tally::default();
-    while shown.len() < count && octets < MOST_OCTETS {
-        let Some(mut got) = in_time(channel.get(queue)).await?.map_err(gone)? else {
-            tally.got_nothing += 1;
-            break;
-        };
-        delivery::prepare(&mut got.message, got.count, &mut BytesMut::new());
-        tally.delivered += 1;
-        tally.got += 1;
-        tally.redelivered += u64::from(got.redelivered);
-        taken.push(got.offset);
-        octets += got.message.body.len().min(truncate);
-        let copy = traced.as_ref().and_then(|traced| traced.delivered(1, &got.message, &name, got.redelivered));
-        if let Some(copy) = copy {
-            let queues = routes.of_copy(&vhost, &copy);
-            in_time(channel.publish(&queues, copy)).await?;
-        }
-        shown.push(message(&got, as_text, truncate));
+    let count = usize::try_from(body.number("count").unwrap_or_default()).unwrap_or(0).min(MAX_MESSAGES);
+    let truncate = body.number("truncate").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    queue(&api, &user, &vhost, &name)?;
+    let mut channel = channel(&api, &user, &vhost);
+    let (mut rows, mut size) = (Vec::new(), 0);
+    while rows.len() < count
+        && size < MAX_BYTES
+        && let Some(fetched) = channel.get(&name).await?
+    {
+        size += fetched.message.body.len().min(truncate);
+        rows.push(row(&fetched, as_text, truncate));
     }
-    match afterwards {
-        Afterwards::Back => tally.requeued = tally.got,
-        Afterwards::Acked | Afterwards::Rejected => tally.acked = tally.got,
-    }
-    api.cluster.tallies().take(&mut tally);
-    if afterwards == Afterwards::Back || taken.is_empty() {
+    if disposition == Disposition::Requeue || rows.is_empty() {
         audit.set_read_only();
     }
-    let done = match afterwards {
-        _ if taken.is_empty() => Ok(()),
-        Afterwards::Back => in_time(channel.give_back(queue, taken)).await?,
-        Afterwards::Acked => in_time(channel.settle(queue, taken, SettleReason::Acked)).await?,
-        Afterwards::Rejected => in_time(channel.settle(queue, taken, SettleReason::Rejected)).await?,
-    };
-    done.map_err(gone)?;
-    Ok(Json(shown))
+    channel.settle_all(disposition).await?;
+    Ok(Json(rows))
 }
 
-fn message(got: &Got, as_text: bool, truncate: usize) -> Value {
-    let Message { exchange, routing_key, properties, body } = &got.message;
-    let text = |octets: &Bytes| String::from_utf8_lossy(octets).into_owned();
+fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
+    let Message { exchange, routing_key, properties, body } = &fetched.message;
+    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let payload = body.slice(..body.len().min(truncate));
     let (payload, encoding) = match std::str::from_utf8(&payload) {
         Ok(text) if as_text => (text.to_owned(), "string"),
         _ => (STANDARD.encode(&payload), "base64"),
     };
     json!({
-        "payload_bytes": body.len(), "redelivered": got.redelivered, "exchange": text(exchange),
-        "routing_key": text(routing_key), "message_count": got.left, "properties": said(properties),
+        "payload_bytes": body.len(), "redelivered": fetched.redelivered, "exchange": text(exchange),
+        "routing_key": text(routing_key), "message_count": fetched.remaining, "properties": properties_json(properties),
         "payload": payload, "payload_encoding": encoding,
     })
 }
@@ -279,19 +235,19 @@ fn message(got: &Got, as_text: bool, truncate: usize) -> Value {
 /// A message's properties by their names; an empty list if there are none, as in RabbitMQ.
 fn said(properties: &Bytes) -> Value {
     let Ok(parsed) = Properties::parse(properties) else { return json!([]) };
-    let said = parsed.to_builder();
+    let fields = parsed.to_builder();
     let mut map = Map::new();
     let texts = [
-        ("content_type", said.content_type),
-        ("content_encoding", said.content_encoding),
-        ("correlation_id", said.correlation_id),
-        ("reply_to", said.reply_to),
-        ("expiration", said.expiration),
-        ("message_id", said.message_id),
-        ("type", said.kind),
-        ("user_id", said.user_id),
-        ("app_id", said.app_id),
-        ("cluster_id", said.cluster_id),
+        ("content_type", fields.content_type),
+        ("content_encoding", fields.content_encoding),
+        ("correlation_id", fields.correlation_id),
+        ("reply_to", fields.reply_to),
+        ("expiration", fields.expiration),
+        ("message_id", fields.message_id),
+        ("type", fields.kind),
+        ("user_id", fields.user_id),
+        ("app_id", fields.app_id),
+        ("cluster_id", fields.cluster_id),
     ];
     for (key, value) in texts {
         if let Some(value) = value {
@@ -299,12 +255,12 @@ fn said(properties: &Bytes) -> Value {
         }
     }
     let numbers = [
-        ("delivery_mode", said.delivery_mode.map(u64::from)),
-        ("priority", said.priority.map(u64::from)),
-        ("timestamp", said.timestamp),
+        ("delivery_mode", fields.delivery_mode.map(u64::from)),
+        ("priority", fields.priority.map(u64::from)),
+        ("timestamp", fields.timestamp),
     ];
     map.extend(numbers.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))));
-    if let Some(headers) = said.headers {
+    if let Some(headers) = fields.headers {
         map.insert("headers".to_owned(), to_json(&from_wire(&headers)));
     }
     if map.is_empty() { json!([]) } else { Value::Object(map) }

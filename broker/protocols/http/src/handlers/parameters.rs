@@ -100,7 +100,7 @@ pub(crate) async fn set(
     warren_links::check(api.cluster.configured_name(), &key, &value).map_err(invalid)?;
     let (is_new, value) = {
         let (catalog, owner) = (api.cluster.catalog(), user.principal());
-        let authorized = warren_links::authorize(&catalog, &api.settings.loopback_users, owner, &key, &value);
+        let authorized = warren_links::authorize(&catalog, &api.clients.settings().loopback_users, owner, &key, &value);
         // RabbitMQ reports this as a failed validation, too.
         authorized.map_err(|refusal| invalid(refusal.to_string()))?;
         (catalog.parameters().get(&key).is_none(), Owned { owner: Some(owner.clone()), value }.to_stored(&catalog))

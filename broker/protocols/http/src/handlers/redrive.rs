@@ -5,14 +5,14 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
-use warren_broker::redrive::{Redrive, Redriven, run};
+use warren_broker::redrive::{Redrive, RedriveError, Redriven, run};
 use warren_catalog::Refusal;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 use warren_http_client::model::RedriveRow;
 
 use crate::auth::User;
 use crate::error::ApiError;
-use crate::handlers::messages::{gone, queue, refused};
+use crate::handlers::messages::{queue, refused};
 use crate::state::Api;
 
 /// Fields of the body.
@@ -40,7 +40,10 @@ pub(crate) async fn redrive(
     let from = queue(&api, &user, &vhost, &name)?;
     let to = body.text("to").map(str::to_owned);
     let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: PATIENCE };
-    redrive.check(&*api.cluster).map_err(refused)?;
+    redrive.check(&*api.cluster).map_err(|error| match error {
+        RedriveError::Refused(error) => refused(error),
+        RedriveError::Blocked(blocked) => blocked.into(),
+    })?;
     {
         let catalog = api.cluster.catalog();
         if let Some(to) = &redrive.to {
@@ -58,6 +61,6 @@ pub(crate) async fn redrive(
         )
     };
     let done = tokio::time::timeout(PATIENCE + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
-    let Redriven { moved, left, more } = done.map_err(gone)?;
+    let Redriven { moved, left, more } = done?;
     Ok(Json(RedriveRow { moved, left, more }))
 }

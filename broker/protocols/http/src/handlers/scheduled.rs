@@ -8,10 +8,10 @@ use axum::Json;
 use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
-use warren_broker::local_channel::Outcome;
-use warren_broker::local_publish::{Publish, Published};
 use warren_broker::shard::ScheduledMessage;
 use warren_catalog::Verb;
+use warren_clients::channel::Publish;
+use warren_clients::request::Published;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 use warren_replication::types::{NodeId, QueueId};
@@ -194,13 +194,13 @@ async fn change(
     ShortStr::try_from(id.to_owned()).map_err(long)?;
     let properties =
         PropertiesBuilder { message_id: Some(id.to_owned().into()), headers: Some(headers), ..Default::default() };
-    let publish = Publish { exchange: name, properties: properties.encode(), ..Publish::default() };
+    let publish = Publish { exchange: name, properties: properties.encode(), mandatory: true, ..Publish::default() };
     match messages::send(api, user, vhost, publish).await? {
-        Published { routed: true, outcome: Outcome::Kept } => Ok(StatusCode::NO_CONTENT),
-        Published { outcome: Outcome::Refused, .. } => {
+        Published::Confirmed => Ok(StatusCode::NO_CONTENT),
+        Published::Rejected => {
             Err(ApiError::unavailable(format!("the delay queue of exchange '{exchange}' is unavailable; try again")))
         }
-        _ => Err(ApiError::not_found(format!(
+        Published::Returned => Err(ApiError::not_found(format!(
             "no scheduled message '{id}' in exchange '{exchange}': it was delivered, cancelled or never published"
         ))),
     }

@@ -106,7 +106,7 @@ pub(crate) async fn names(user: User, Shared(api): Shared<Api>, uri: Uri) -> Jso
 
 /// As in lists of connections, only monitoring users see those of other users.
 fn named(api: &Api, user: &User, numbers: impl Iterator<Item = u64>) -> Vec<Name> {
-    let name = |number| api.connections.identify(number).map(|(name, user)| (number, name, user));
+    let name = |number| api.clients.registry().name_and_user(number).map(|(name, user)| (number, name, user));
     numbers.filter_map(name).filter(|(_, _, of)| user.is_monitor() || *of == user.name).collect()
 }
 

@@ -14,9 +14,9 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use warren_backup::{Backups, QueueStore};
 use warren_broker::backup::Saved;
-use warren_broker::local_publish::MessageLimits;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
+use warren_clients::{Clients, Registry};
 use warren_config::Dialect;
 use warren_http_client::{Client, ClientError, Target};
 use warren_metrics::Metrics;
@@ -81,27 +81,21 @@ impl Replicas for Empty {
 
 fn services(cluster: &Arc<FakeCluster>) -> Services {
     let empty = Arc::new(Empty(cluster.clone()));
+    let registry = Arc::<Registry>::default();
     Services {
         cluster: cluster.clone(),
         control: empty.clone(),
         queues: cluster.clone(),
-        connections: cluster.clone(),
+        clients: Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default()),
         links: Arc::default(),
-        metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), cluster.clone())),
+        metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), registry)),
         backups: Backups::new(cluster.clone(), empty.clone()),
         standby: Standby::new(cluster.clone(), empty.clone(), empty),
     }
 }
 
 fn settings() -> Settings {
-    Settings {
-        dialect: Dialect::RabbitMq,
-        public_metrics: true,
-        message_limits: MessageLimits { body: 1 << 20, properties: 1 << 17 },
-        loopback_users: vec!["guest".to_owned()],
-        trusted_proxies: Vec::new(),
-        drills: None,
-    }
+    Settings { dialect: Dialect::RabbitMq, public_metrics: true, trusted_proxies: Vec::new(), drills: None }
 }
 
 struct Served {

@@ -10,10 +10,10 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Unknown};
 use prometheus_client::registry::Registry;
-use warren_broker::clients::{ChannelReport, ConnectionReport};
 use warren_broker::descriptors;
 use warren_broker::tally::Tally;
 use warren_catalog::State;
+use warren_clients::report::{ChannelReport, ConnectionReport};
 use warren_service::{NodeStats, globals};
 use warren_shard::step::QueueStatus;
 
@@ -195,7 +195,7 @@ const CONNECTIONS: [Spec<ConnectionReport>; 3] = [
 /// A counter with labels: its name and help, and how to get its value.
 type Labelled<T> = (&'static str, &'static str, fn(&T) -> u64);
 
-/// Counters of client activity, by protocol. There is only one.
+/// Counters of client activity, by protocol.
 const PROTOCOLS: [Labelled<Tally>; 8] = [
     ("global_messages_received", "Messages published", |it| it.published),
     ("global_messages_received_confirm", "Messages published in confirm mode", |it| it.to_confirm),
@@ -304,12 +304,12 @@ async fn register(registry: &mut Registry, service: &Metrics, scope: &Scope, led
     node(&mut metrics, service, &stats);
     queues(&mut metrics, service, led);
     if scope.has_objects() {
-        clients(&mut metrics, &service.connections.reports(&|_| true).await);
+        clients(&mut metrics, &service.registry.reports(&|_| true).await);
     } else {
         metrics.each(&CLIENTS, &[(Vec::new(), &stats.tally)]);
         // Each connection has to be asked, which is too much for very many.
         if stats.connections <= OBJECTS as u64 {
-            sums_of_clients(&mut metrics, &service.connections.reports(&|_| true).await);
+            sums_of_clients(&mut metrics, &service.registry.reports(&|_| true).await);
         } else {
             metrics.one("channel_metrics", "channel_consumers", "Consumers", Gauge, stats.consumers as f64);
         }
@@ -325,17 +325,18 @@ async fn register(registry: &mut Registry, service: &Metrics, scope: &Scope, led
     ] {
         metrics.one("-", name, help, Gauge, open as f64);
     }
-    let protocol = || vec![("protocol", "amqp091".to_owned())];
+    let by_protocol = |value: fn(&Tally) -> u64| {
+        let sample =
+            |(label, counters): (&&str, &Tally)| (vec![("protocol", (*label).to_owned())], value(counters) as f64);
+        stats.protocols.iter().map(sample).collect()
+    };
     for (name, help, value) in PROTOCOLS {
-        metrics.add(name, help, Counter, vec![(protocol(), value(&stats.tally) as f64)]);
+        metrics.add(name, help, Counter, by_protocol(value));
     }
-    let publishers = stats.tally.publishers - stats.tally.publishers_gone;
-    for (name, help, open) in [
-        ("global_consumers", "Consumers", stats.consumers),
-        ("global_publishers", "Channels that have published", publishers),
-    ] {
-        metrics.add(name, help, Gauge, vec![(protocol(), open as f64)]);
-    }
+    metrics.add("global_consumers", "Consumers", Gauge, by_protocol(Tally::open_consumers));
+    metrics.add("global_publishers", "Channels that have published", Gauge, by_protocol(Tally::open_publishers));
+    // Queues do not know the protocols of their consumers, and dashboards expect this label.
+    let protocol = || vec![("protocol", "amqp091".to_owned())];
     let totals = service.sampler.totals();
     for (name, help, value) in TYPES {
         let by_type = QUEUE_TYPES.iter().zip(&totals).map(|(kind, totals)| {
@@ -460,11 +461,11 @@ fn clients(metrics: &mut Writer<'_>, reports: &[ConnectionReport]) {
     let (mut connections, mut channels, mut tallies) = (Vec::new(), Vec::new(), Vec::new());
     for connection in reports.iter().take(OBJECTS) {
         for channel in connection.channels.iter().take(OBJECTS - channels.len()) {
-            let labels = named(format!("{} ({})", connection.who.name, channel.number));
-            tallies.push((labels.clone(), &channel.tally));
+            let labels = named(format!("{} ({})", connection.info.name, channel.number));
+            tallies.push((labels.clone(), &channel.counters));
             channels.push((labels, channel));
         }
-        connections.push((named(connection.who.name.clone()), connection));
+        connections.push((named(connection.info.name.clone()), connection));
     }
     metrics.each(&CHANNELS, &channels);
     metrics.each(&CLIENTS, &tallies);

@@ -1,55 +1,88 @@
-//! A connection's channels: opens them, passes them their frames and events, and ends them.
+//! Opens and closes a connection's channels, and dispatches their frames and events.
 
-use std::sync::Arc;
-
-use tokio::io::AsyncWrite;
+use tokio::time::Instant;
 use tracing::info;
 use warren_amqp::{Method, Payload, channel};
-use warren_broker::direct::{Inbox, Reply};
-use warren_shard::step::ToChannel;
+use warren_broker::direct::Reply as DirectReply;
+use warren_clients::channel::ClosingChannel;
+use warren_clients::context::{Context, ProposalResult, QueueEvents};
 
-use super::{Session, Slot};
+use super::Session;
 use crate::channel::Channel;
-use crate::connection::context::Context;
-use crate::connection::fault::Fault;
-use crate::connection::leaving::Leaving;
-use crate::connection::source::Source;
-use crate::connection::{closing, firehose};
+use crate::fault::Fault;
+use crate::output::Output;
 
-/// The most batches of events to process in one turn.
-const EVENTS_A_TURN: usize = 64;
+/// The maximum number of event batches in one turn.
+const MAX_BATCHES_PER_TURN: usize = 64;
 
-impl<R: Source, W: AsyncWrite + Unpin + Send> Session<R, W> {
-    pub(super) fn on_channel_frame(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
-        match self.channels.get_mut(&number) {
-            Some(Slot::Open(channel)) => {
-                let result = channel.on_frame(&mut self.ctx, payload);
-                self.after_channel(number, result)
-            }
-            Some(Slot::Leaving(channel)) => match payload {
-                Payload::Method(Method::ChannelClose(_)) => {
-                    channel.is_asked = true;
-                    Ok(())
-                }
-                Payload::Method(method @ Method::ChannelOpen(_)) if channel.fault.is_none() => {
-                    Err(Fault::channel_error("second 'channel.open' seen").in_method(method.id()))
-                }
-                // The client sent it before it learned that the channel is closed.
-                _ => Ok(()),
-            },
-            Some(Slot::Closing) => {
-                match payload {
-                    Payload::Method(Method::ChannelCloseOk(_)) => drop(self.channels.remove(&number)),
-                    Payload::Method(Method::ChannelClose(_)) => {
-                        self.ctx.reply(number, false, &channel::CloseOk);
-                    }
-                    // The client sent it before it learned that the channel is closed.
-                    _ => {}
-                }
-                Ok(())
-            }
-            None => self.open_channel(number, payload),
+/// The state of a channel number that is in use.
+pub(super) enum Slot {
+    Open(Box<Channel>),
+    /// The channel waits for its queues. The client has not been notified yet.
+    Closing(Box<Closing>),
+    /// The broker has sent `channel.close`.
+    AwaitingCloseOk,
+}
+
+pub(super) struct Closing {
+    pub(super) channel: ClosingChannel,
+    /// The error, if the broker closes the channel.
+    fault: Option<Fault>,
+    /// Whether the client has sent `channel.close`.
+    is_requested: bool,
+}
+
+impl Slot {
+    pub(super) fn as_open(&self) -> Option<&Channel> {
+        if let Self::Open(channel) = self { Some(channel) } else { None }
+    }
+
+    /// Whether the channel waits for a queue or the catalog.
+    pub(super) fn is_waiting(&self) -> bool {
+        match self {
+            Self::Open(channel) => channel.inner.is_waiting(),
+            Self::Closing(_) => true,
+            Self::AwaitingCloseOk => false,
         }
+    }
+}
+
+/// Calls a channel, and applies the change in its deferred commands to the connection's total.
+fn accounted<T>(total: &mut usize, channel: &mut Channel, call: impl FnOnce(&mut Channel) -> T) -> T {
+    *total -= channel.deferred_bytes();
+    let result = call(channel);
+    *total += channel.deferred_bytes();
+    result
+}
+
+impl Session {
+    /// Frames that the client sent before it learned of a channel's close are discarded.
+    pub(super) fn on_channel_frame(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
+        match (self.channels.get_mut(&number), payload) {
+            (Some(Slot::Open(channel)), payload) => {
+                let (ctx, out) = (&mut self.connection.context, &mut self.out);
+                let result =
+                    accounted(&mut self.deferred_bytes, channel, |channel| channel.on_frame(ctx, out, payload));
+                if result.is_err() || channel.is_closed() {
+                    return self.close_channel(number, result.err());
+                }
+            }
+            (Some(Slot::Closing(closing)), Payload::Method(Method::ChannelClose(_))) => closing.is_requested = true,
+            (Some(Slot::Closing(closing)), Payload::Method(method @ Method::ChannelOpen(_)))
+                if closing.fault.is_none() =>
+            {
+                return Err(Fault::channel_error("second 'channel.open' seen").in_method(method.id()));
+            }
+            (Some(Slot::AwaitingCloseOk), Payload::Method(Method::ChannelCloseOk(_))) => {
+                drop(self.channels.remove(&number))
+            }
+            (Some(Slot::AwaitingCloseOk), Payload::Method(Method::ChannelClose(_))) => {
+                self.out.send(number, &channel::CloseOk)
+            }
+            (Some(_), _) => {}
+            (None, payload) => self.open_channel(number, payload)?,
+        }
+        Ok(())
     }
 
     fn open_channel(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
@@ -61,127 +94,129 @@ impl<R: Source, W: AsyncWrite + Unpin + Send> Session<R, W> {
             Payload::Heartbeat => return Err(Fault::unexpected_frame("heartbeat frame on a channel")),
             _ => return Err(Fault::unexpected_frame("expected method frame, got non method frame instead")),
         }
-        let (count, max) = (self.channels.len(), self.channel_max);
+        let ctx = &mut self.connection.context;
+        let (count, max) = (self.channels.len(), ctx.info().tuning.channel_max);
         if count >= usize::from(max) {
             return Err(Fault::not_allowed(format_args!(
                 "number of channels opened ({count}) has reached the negotiated channel_max ({max})"
             )));
         }
-        let server = Arc::clone(&self.ctx.server);
-        self.ctx.slot.open_channel(&*server.broker)?;
-        let channel = Channel::open(&mut self.ctx, number);
-        self.channels.insert(number, Slot::Open(Box::new(channel)));
-        self.ctx.tell_channel_opened(&self.who, number);
-        self.ctx.reply(number, false, &channel::OpenOk::default());
+        self.channels.insert(number, Slot::Open(Box::new(Channel::open(ctx, number)?)));
+        self.out.send(number, &channel::OpenOk::default());
         Ok(())
     }
 
-    pub(super) fn on_events(&mut self, events: Vec<(u16, ToChannel)>) -> Result<(), Fault> {
-        self.refresh();
-        self.tell_channels(events)?;
-        for _ in 1..EVENTS_A_TURN {
-            if self.ctx.out.len() >= self.ctx.server.settings.outbox_budget {
-                break;
-            }
-            let Ok(events) = self.events.try_recv() else { break };
-            self.tell_channels(events)?;
+    pub(super) fn on_queue_events(&mut self, first: QueueEvents) -> Result<(), Fault> {
+        self.dispatch(first)?;
+        for _ in 1..MAX_BATCHES_PER_TURN {
+            let Some(events) = self.connection.more_queue_events(self.out.frames.len()) else { break };
+            self.dispatch(events)?;
         }
         Ok(())
     }
 
-    pub(super) fn on_replies(&mut self, first: Reply) -> Result<(), Fault> {
+    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
+        events.into_iter().try_for_each(|(number, event)| {
+            self.with_channel(number, event, Channel::on_event, |channel, ctx, event| channel.on_event(ctx, &event))
+        })
+    }
+
+    pub(super) fn on_proposal(&mut self, result: ProposalResult) -> Result<(), Fault> {
+        self.with_channel(result.channel, result, Channel::on_proposal, |channel, ctx, result| {
+            channel.on_proposal(ctx, &result)
+        })
+    }
+
+    pub(super) fn on_direct_replies(&mut self, first: DirectReply) {
         let mut next = Some(first);
-        while let Some(Reply { channel, consumer, message }) = next {
-            self.on_channel(channel, |channel, ctx| {
-                channel.on_reply(ctx, consumer, message);
-                Ok(())
-            })?;
-            let is_full = self.ctx.out.len() >= self.ctx.server.settings.outbox_budget;
-            next = self.ctx.inbox.as_mut().filter(|_| !is_full).and_then(Inbox::next_now);
-        }
-        Ok(())
-    }
-
-    fn tell_channels(&mut self, events: Vec<(u16, ToChannel)>) -> Result<(), Fault> {
-        for (number, event) in events {
-            if number == firehose::CHANNEL {
-                self.ctx.on_copies_answered(&event);
-            } else if let Some(Slot::Leaving(channel)) = self.channels.get_mut(&number) {
-                channel.on_event(&mut self.ctx, &event);
-                self.after_leaving(number);
-            } else {
-                self.on_channel(number, |channel, ctx| channel.on_event(ctx, event))?;
+        while let Some(reply) = next {
+            if let Some(Slot::Open(channel)) = self.channels.get_mut(&reply.channel) {
+                channel.on_direct_reply(&mut self.out, reply);
             }
+            next = self.connection.more_direct_replies(self.out.frames.len());
         }
-        Ok(())
     }
 
-    /// Calls a channel if it is open. Events for a closed channel are dropped.
-    pub(super) fn on_channel(
+    pub(super) fn check_timeouts(&mut self) -> Result<(), Fault> {
+        let now = Instant::now();
+        self.with_each_channel(|channel, ctx, _| channel.check_timeouts(ctx, now))
+    }
+
+    pub(super) fn poll_barriers(&mut self) -> Result<(), Fault> {
+        self.with_each_channel(Channel::poll_barrier)
+    }
+
+    fn with_each_channel(
+        &mut self,
+        call: impl Fn(&mut Channel, &mut Context, &mut Output) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let numbers: Vec<u16> = self.channels.keys().copied().collect();
+        numbers.into_iter().try_for_each(|number| {
+            self.with_channel(number, (), |channel, ctx, out, ()| call(channel, ctx, out), |_, _, ()| {})
+        })
+    }
+
+    /// Passes an input to an open or a closing channel, and advances the channel's close. Input for any other number is
+    /// dropped.
+    fn with_channel<T>(
         &mut self,
         number: u16,
-        act: impl FnOnce(&mut Channel, &mut Context) -> Result<(), Fault>,
+        input: T,
+        if_open: impl FnOnce(&mut Channel, &mut Context, &mut Output, T) -> Result<(), Fault>,
+        if_closing: impl FnOnce(&mut ClosingChannel, &mut Context, T),
     ) -> Result<(), Fault> {
-        let Some(Slot::Open(channel)) = self.channels.get_mut(&number) else { return Ok(()) };
-        let result = act(channel, &mut self.ctx);
-        self.after_channel(number, result)
-    }
-
-    /// Closes a channel after an error, or if its client asked for it.
-    fn after_channel(&mut self, number: u16, result: Result<(), Fault>) -> Result<(), Fault> {
-        match result {
-            Ok(()) => {
-                let is_closed = matches!(self.channels.get(&number), Some(Slot::Open(channel)) if channel.is_closed());
-                if is_closed {
-                    self.end_channel(number, None);
+        let (ctx, out) = (&mut self.connection.context, &mut self.out);
+        match self.channels.get_mut(&number) {
+            Some(Slot::Open(channel)) => {
+                let result = accounted(&mut self.deferred_bytes, channel, |channel| if_open(channel, ctx, out, input));
+                if result.is_err() || channel.is_closed() {
+                    return self.close_channel(number, result.err());
                 }
-                Ok(())
             }
-            Err(fault) if fault.code.is_hard() => Err(fault),
-            Err(fault) => {
-                info!(channel = number, text = fault.text, "channel error");
-                self.end_channel(number, Some(fault));
-                Ok(())
+            Some(Slot::Closing(closing)) => {
+                if_closing(&mut closing.channel, ctx, input);
+                self.finish_closing(number);
             }
-        }
-    }
-
-    /// Ends a channel, either for its client or because of an error.
-    fn end_channel(&mut self, number: u16, fault: Option<Fault>) {
-        let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return };
-        if fault.is_none() {
-            channel.send_confirms(&mut self.ctx);
-        }
-        let leaving = Leaving::new(&mut self.ctx, number, *channel, fault);
-        self.channels.insert(number, Slot::Leaving(Box::new(leaving)));
-        self.after_leaving(number);
-    }
-
-    /// Continues everything that still waits for queues, because the time is over.
-    pub(super) fn on_late_barriers(&mut self) -> Result<(), Fault> {
-        self.ctx.barriers_until = None;
-        let numbers: Vec<u16> = self.channels.keys().copied().collect();
-        for number in numbers {
-            self.on_channel(number, Channel::on_late_barrier)?;
-            self.after_leaving(number);
+            Some(Slot::AwaitingCloseOk) | None => {}
         }
         Ok(())
     }
 
-    /// Tells the client that a channel has ended, once its queues have processed that.
-    pub(super) fn after_leaving(&mut self, number: u16) {
-        let is_over = matches!(self.channels.get(&number), Some(Slot::Leaving(channel)) if channel.is_over());
-        if !is_over {
+    /// Closes a channel at its client's request or because of a fault. Returns a fault that closes the connection.
+    fn close_channel(&mut self, number: u16, fault: Option<Fault>) -> Result<(), Fault> {
+        match &fault {
+            Some(fault) if fault.code.is_hard() => return Err(fault.clone()),
+            Some(fault) => info!(channel = number, text = fault.text, "channel error"),
+            None => {}
+        }
+        let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return Ok(()) };
+        let (ctx, is_requested) = (&mut self.connection.context, fault.is_none());
+        if is_requested {
+            channel.send_confirms(ctx, &mut self.out);
+        }
+        self.deferred_bytes -= channel.deferred_bytes();
+        let closing = Closing { channel: channel.inner.close(ctx), fault, is_requested };
+        self.channels.insert(number, Slot::Closing(Box::new(closing)));
+        self.finish_closing(number);
+        Ok(())
+    }
+
+    /// Notifies the client if the channel's queues have processed its close.
+    fn finish_closing(&mut self, number: u16) {
+        let Some(Slot::Closing(closing)) = self.channels.get(&number) else { return };
+        if !closing.channel.is_closed() {
             return;
         }
-        if let Some(Slot::Leaving(channel)) = self.channels.remove(&number) {
-            if let Some(fault) = &channel.fault {
-                self.channels.insert(number, Slot::Closing);
-                self.ctx.reply(number, false, &closing::close_channel(fault));
-            }
-            if channel.is_asked {
-                self.ctx.reply(number, false, &channel::CloseOk);
-            }
+        if let Some(fault) = &closing.fault {
+            self.out.send(number, &fault.channel_close());
+        }
+        if closing.is_requested {
+            self.out.send(number, &channel::CloseOk);
+        }
+        if closing.fault.is_some() {
+            self.channels.insert(number, Slot::AwaitingCloseOk);
+        } else {
+            self.channels.remove(&number);
         }
     }
 }

@@ -1,28 +1,21 @@
-//! The end of a connection: what it holds goes back, and then its client is told.
+//! Ends a connection. Its messages are requeued and its exclusive queues deleted before the client is notified.
 
-use std::sync::Arc;
-
-use tokio::io::AsyncWrite;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 use warren_amqp::connection;
 
 use super::{Session, Slot};
-use crate::connection::closing;
-use crate::connection::fault::Fault;
-use crate::connection::leaving::{self, Leaving};
-use crate::connection::source::Source;
+use crate::fault::Fault;
 
 /// Why a connection ends.
 pub(super) enum End {
-    /// The socket is closed, or the client is silent.
-    Gone(String),
-    /// The client asked for it.
-    Asked,
-    /// The broker closes it.
+    /// The socket is closed, or the client has missed its heartbeats.
+    Lost(String),
+    /// The client sent `connection.close`.
+    ByClient,
+    /// The broker closes the connection.
     Fault(Fault),
-    /// The broker sends another cluster's link elsewhere.
-    SentOn(Fault),
+    /// The broker sends another cluster's link to a different node.
+    Redirected(Fault),
 }
 
 impl From<Fault> for End {
@@ -31,66 +24,38 @@ impl From<Fault> for End {
     }
 }
 
-impl<R: Source, W: AsyncWrite + Unpin + Send> Session<R, W> {
+impl Session {
     pub(super) async fn finish(self, end: End) {
-        let Self { mut wire, mut ctx, mut events, channels, who, .. } = self;
-        ctx.is_ending = true;
-        ctx.end_tracing();
-        let mut left = Vec::new();
-        for (number, slot) in channels {
+        let Self { mut wire, mut out, connection, channels, .. } = self;
+        let timeout = connection.context.settings().close_timeout;
+        let (mut open, mut closing) = (Vec::new(), Vec::new());
+        for slot in channels.into_values() {
             match slot {
-                Slot::Open(channel) => left.push(Leaving::new(&mut ctx, number, *channel, None)),
-                Slot::Leaving(channel) => left.push(*channel),
-                Slot::Closing => {}
+                Slot::Open(channel) => open.push(channel.inner),
+                Slot::Closing(slot) => closing.push(slot.channel),
+                Slot::AwaitingCloseOk => {}
             }
         }
-        ctx.tell_closed(&who);
-        ctx.tally.connections_closed += 1;
-        ctx.server.tallies.take(&mut ctx.tally);
-        ctx.routes.tell();
-        let (server, patience) = (Arc::clone(&ctx.server), ctx.server.settings.close_timeout);
-        server.broker.submit(ctx.batch.take());
-        server.broker.direct().send(std::mem::take(&mut ctx.replies));
-        let owner = ctx.owner();
-        let drop_owned = |proposals| tokio::spawn(closing::drop_owned(Arc::clone(&server.broker), proposals, owner));
-        // Delete exclusive queues at once, unless a pending proposal may still create one.
-        let mut cleaned = (ctx.owns_queues && ctx.proposals.is_empty()).then(|| drop_owned(JoinSet::new()));
-        // A node that is cut off hears nothing from its queues, and the link must not wait for that.
-        if let End::SentOn(fault) = &end {
+        let mut connection = connection.close(open, closing);
+        if let End::Redirected(fault) = &end {
             info!(text = fault.text, "redirected a link to another node");
-            ctx.out.frames.arguments(0, &closing::close(fault));
-            closing::say_farewell(&mut wire, &mut ctx.out.frames, true, patience).await;
+            wire.shut_down(&mut out.frames, Some(fault), timeout).await;
         }
-        leaving::all_over(&mut ctx, &mut events, left).await;
-        if ctx.owns_queues && cleaned.is_none() {
-            cleaned = Some(drop_owned(std::mem::take(&mut ctx.proposals)));
-        }
-        server.broker.unregister(ctx.connection);
+        connection.wait_for_queues().await;
         let fault = match end {
-            End::Gone(why) => {
-                warn!(why, "connection lost");
-                return;
-            }
-            End::SentOn(_) => return,
-            End::Asked => None,
+            End::Lost(why) => return warn!(why, "connection lost"),
+            End::Redirected(_) => return,
+            End::ByClient => None,
             End::Fault(fault) => Some(fault),
         };
-        // When a client gets the answer, its exclusive queues must be gone.
-        if let Some(cleaned) = cleaned {
-            let _ = tokio::time::timeout(patience, cleaned).await;
-        }
-        let answers = match fault {
+        connection.wait_for_cleanup().await;
+        match &fault {
+            Some(fault) => warn!(text = fault.text, "connection error"),
             None => {
                 info!("closed");
-                ctx.out.frames.arguments(0, &connection::CloseOk);
-                false
+                out.send(0, &connection::CloseOk);
             }
-            Some(fault) => {
-                warn!(text = fault.text, "connection error");
-                ctx.out.frames.arguments(0, &closing::close(&fault));
-                true
-            }
-        };
-        closing::say_farewell(&mut wire, &mut ctx.out.frames, answers, patience).await;
+        }
+        wire.shut_down(&mut out.frames, fault.as_ref(), timeout).await;
     }
 }

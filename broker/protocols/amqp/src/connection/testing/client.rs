@@ -10,8 +10,9 @@ use warren_amqp::{
     Arguments, BASIC, ContentHeader, FieldTable, Frame, Method, OutBuffer, PROTOCOL_HEADER, Payload, Value, basic,
     channel, connection, decode_frame,
 };
+use warren_fake_broker::TIMEOUT;
 
-use super::{PATIENCE, short};
+use super::short;
 
 /// A client.
 pub(in crate::connection) struct Client {
@@ -21,17 +22,17 @@ pub(in crate::connection) struct Client {
 }
 
 impl Client {
-    pub(in crate::connection) async fn send_raw(&mut self, octets: &[u8]) {
-        self.stream.write_all(octets).await.unwrap();
+    pub(in crate::connection) async fn send_raw(&mut self, bytes: &[u8]) {
+        self.stream.write_all(bytes).await.unwrap();
     }
 
     /// Returns false if the broker has closed the connection.
-    pub(in crate::connection) async fn try_send_raw(&mut self, octets: &[u8]) -> bool {
-        self.stream.write_all(octets).await.is_ok()
+    pub(in crate::connection) async fn try_send_raw(&mut self, bytes: &[u8]) -> bool {
+        self.stream.write_all(bytes).await.is_ok()
     }
 
-    pub(in crate::connection) async fn read_exact(&mut self, octets: &mut [u8]) {
-        timeout(PATIENCE, self.stream.read_exact(octets)).await.expect("no answer").unwrap();
+    pub(in crate::connection) async fn read_exact(&mut self, bytes: &mut [u8]) {
+        timeout(TIMEOUT, self.stream.read_exact(bytes)).await.expect("no answer").unwrap();
     }
 
     /// Returns false if the broker does not read. The publish is incomplete then.
@@ -69,7 +70,7 @@ impl Client {
             if let Some(frame) = decode_frame(&mut self.input, u32::MAX).unwrap() {
                 return Some(frame);
             }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await.expect("no answer");
+            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.input)).await.expect("no answer");
             if read.unwrap() == 0 {
                 return None;
             }
@@ -85,8 +86,8 @@ impl Client {
     }
 
     /// Waits for the next method for up to this time.
-    pub(in crate::connection) async fn method_within(&mut self, patience: Duration) -> (u16, Method) {
-        let read = timeout(patience, async {
+    pub(in crate::connection) async fn method_within(&mut self, limit: Duration) -> (u16, Method) {
+        let read = timeout(limit, async {
             while self.input.is_empty() {
                 self.stream.read_buf(&mut self.input).await.unwrap();
             }
@@ -190,11 +191,11 @@ impl Client {
     pub(in crate::connection) async fn expect_end(mut self) {
         assert_eq!(self.frame().await, None);
         drop(self.stream);
-        timeout(PATIENCE, self.served).await.expect("the task goes on").expect("the task panicked");
+        timeout(TIMEOUT, self.served).await.expect("the task goes on").expect("the task panicked");
     }
 
     pub(in crate::connection) async fn hang_up(self) {
         drop(self.stream);
-        timeout(PATIENCE, self.served).await.expect("the task goes on").expect("the task panicked");
+        timeout(TIMEOUT, self.served).await.expect("the task goes on").expect("the task panicked");
     }
 }

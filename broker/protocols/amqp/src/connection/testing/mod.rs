@@ -1,10 +1,6 @@
-//! What connections are tested with: a node whose broker is in memory, with the real catalog and
-//! very simple queues (`broker`), clients that use our own codec (`client`), and access tokens for
-//! them (`tokens`).
+//! A node with an in-memory broker, and clients that tests control frame by frame.
 
-mod broker;
 mod client;
-mod tokens;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,28 +8,26 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use warren_amqp::ShortStr;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
-
-pub(super) use broker::FakeBroker;
-pub(super) use client::Client;
-pub(super) use tokens::token;
-
 use warren_broker::ports::Broker;
+use warren_clients::handshake::Handshake;
+use warren_clients::listener::Handler;
+use warren_clients::net::{Peer, Socket};
+use warren_clients::{Clients, Registry, Settings};
+pub(super) use warren_fake_broker::{FakeBroker, token};
 
-use super::{AmqpServer, Caller, Settings};
+use super::AmqpServer;
+pub(super) use client::Client;
 
-/// A test fails if a step takes longer than this.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-pub(super) const ME: Process = Process { node: NodeId(7), incarnation: Incarnation(1), boot: Boot(1) };
-
-/// A node's AMQP server with a broker in memory, and the means to stop it.
+/// A node that serves AMQP.
 pub(super) struct Node {
     pub(super) broker: Arc<FakeBroker>,
-    pub(super) server: Arc<AmqpServer>,
+    pub(super) registry: Arc<Registry>,
     pub(super) stop: CancellationToken,
+    clients: Arc<Clients>,
+    handler: Arc<dyn Handler>,
 }
 
 impl Node {
@@ -43,8 +37,16 @@ impl Node {
 
     pub(super) fn with(settings: Settings) -> Self {
         let broker = FakeBroker::new();
-        let server = Arc::new(AmqpServer::new(Arc::clone(&broker) as Arc<dyn Broker>, settings));
-        Self { broker, server, stop: CancellationToken::new() }
+        let registry = Arc::<Registry>::default();
+        let clients = Clients::new(Arc::clone(&broker) as Arc<dyn Broker>, Arc::clone(&registry), settings);
+        let handler = AmqpServer::handler(&registry, super::Settings::default());
+        Self { broker, registry, stop: CancellationToken::new(), clients, handler }
+    }
+
+    fn serve(&self, socket: Socket, from: IpAddr) -> JoinHandle<()> {
+        let peer = Peer::plain(SocketAddr::new(from, 50_001), SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5672));
+        let handshake = Handshake::for_client(Arc::clone(&self.clients), peer, self.stop.clone());
+        tokio::spawn(Arc::clone(&self.handler).serve(socket, handshake))
     }
 
     /// A client that has not sent anything yet.
@@ -54,12 +56,7 @@ impl Node {
 
     pub(super) fn raw_from(&self, peer: IpAddr) -> Client {
         let (near, far) = tokio::io::duplex(64 * 1024);
-        let (reader, writer) = tokio::io::split(far);
-        let (server, stop) = (Arc::clone(&self.server), self.stop.clone());
-        let served = tokio::spawn(async move {
-            let _open = server.open_socket();
-            Arc::clone(&server).serve(reader, writer, caller(peer), stop).await;
-        });
+        let served = self.serve(far.into(), peer);
         Client { stream: near, input: BytesMut::new(), served }
     }
 
@@ -67,12 +64,9 @@ impl Node {
     pub(super) async fn raw_over_tcp(&self) -> Client {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (reader, writer) = listener.accept().await.unwrap().0.into_split();
+        let served = self.serve(listener.accept().await.unwrap().0.into(), Ipv4Addr::LOCALHOST.into());
         let (near, mut far) = tokio::io::duplex(64 * 1024);
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut far, &mut socket).await });
-        let (server, stop) = (Arc::clone(&self.server), self.stop.clone());
-        let caller = caller(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let served = tokio::spawn(async move { server.serve(reader, writer, caller, stop).await });
         Client { stream: near, input: BytesMut::new(), served }
     }
 
@@ -93,9 +87,4 @@ impl Node {
 
 pub(super) fn short(text: &str) -> ShortStr {
     ShortStr::try_from(text).unwrap()
-}
-
-/// A client that connects from this address.
-fn caller(from: IpAddr) -> Caller {
-    Caller::plain(SocketAddr::new(from, 50_001), SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5672))
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use warren_amqp::{FieldTable, Method, PropertiesBuilder, Value, basic, queue};
 use warren_catalog::Command;
+use warren_clients::Settings;
 use warren_policy::PolicySource;
 use warren_shard::step::Local;
 
-use super::super::Settings;
 use super::super::testing::{FakeBroker, Node, short};
 
 #[tokio::test]

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use warren_amqp::{ContentHeader, Method, basic, channel, connection};
+use warren_clients::Settings;
 
-use super::super::Settings;
 use super::super::testing::Node;
 use super::NO_PROPERTIES;
 
@@ -20,12 +20,12 @@ async fn malformed_frames_close_the_connection_with_their_code() {
         (&[3, 0, 1, 0, 0, 0, 1, 7, 206], 505, "UNEXPECTED_FRAME"),
         (&[8, 0, 1, 0, 0, 0, 0, 206], 505, "UNEXPECTED_FRAME"),
     ];
-    for (octets, code, name) in cases {
+    for (bytes, code, name) in cases {
         let mut client = node.channel().await;
-        client.send_raw(octets).await;
+        client.send_raw(bytes).await;
         let (channel, method) = client.method().await;
-        let Method::ConnectionClose(close) = method else { panic!("{octets:?}: {method:?}") };
-        assert_eq!((channel, close.reply_code), (0, code), "{octets:?}: {}", close.reply_text);
+        let Method::ConnectionClose(close) = method else { panic!("{bytes:?}: {method:?}") };
+        assert_eq!((channel, close.reply_code), (0, code), "{bytes:?}: {}", close.reply_text);
         assert!(close.reply_text.as_str().starts_with(name), "{}", close.reply_text);
         client.send(0, connection::CloseOk).await;
         client.expect_end().await;

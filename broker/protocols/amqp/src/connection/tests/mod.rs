@@ -4,6 +4,7 @@ mod access;
 mod closing;
 mod consuming;
 mod handshake;
+mod limits;
 mod malformed;
 mod order;
 mod publishing;
@@ -21,9 +22,9 @@ const NO_PROPERTIES: Bytes = Bytes::from_static(&[0, 0]);
 
 impl Client {
     pub(super) async fn expect_header_and_end(mut self) {
-        let mut octets = [0; 8];
-        self.read_exact(&mut octets).await;
-        assert_eq!(octets, PROTOCOL_HEADER);
+        let mut bytes = [0; 8];
+        self.read_exact(&mut bytes).await;
+        assert_eq!(bytes, PROTOCOL_HEADER);
         self.expect_end().await;
     }
 

@@ -50,7 +50,7 @@ impl Client {
 #[tokio::test]
 async fn who_leaves_hears_of_it_when_the_queue_knows() {
     for how in WAYS {
-        let node = Node::with(super::super::Settings::default());
+        let node = Node::with(warren_clients::Settings::default());
         let mut client = node.channel().await;
         client.declare(1, "q").await;
         client.publish_to(1, "q", b"held").await;
@@ -175,7 +175,8 @@ async fn a_full_channel_holds_back_consumers_that_acknowledge_nothing() {
 #[tokio::test]
 async fn a_link_that_is_sent_on_does_not_wait_for_queues_that_are_out_of_reach() {
     let never = Duration::from_secs(3_600);
-    let node = Node::with(super::super::Settings { close_timeout: never, queue_timeout: never, ..Default::default() });
+    let node =
+        Node::with(warren_clients::Settings { close_timeout: never, queue_timeout: never, ..Default::default() });
     let mut link = node.raw();
     link.send_raw(&PROTOCOL_HEADER).await;
     link.method().await;
@@ -193,6 +194,6 @@ async fn a_link_that_is_sent_on_does_not_wait_for_queues_that_are_out_of_reach()
     link.declare(1, "q").await;
     link.consume("q", "c", false).await;
     node.broker.stall(true);
-    node.server.registry.close(|access| access.visitor.map(|_| "connect to another".to_owned()));
+    node.registry.close(|_, access| access.visitor.map(|_| "connect to another".to_owned()));
     assert!(matches!(link.method().await, (0, Method::ConnectionClose(close)) if close.reply_code == 320));
 }

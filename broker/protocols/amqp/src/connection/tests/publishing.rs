@@ -1,8 +1,8 @@
 //! Publishes, confirms, returns.
 
 use warren_amqp::{FieldTable, Method, Properties, PropertiesBuilder, Value, basic, channel, exchange};
+use warren_clients::Settings;
 
-use super::super::Settings;
 use super::super::testing::{Node, short};
 use super::NO_PROPERTIES;
 

@@ -1,10 +1,10 @@
 //! Transactions (class `tx`).
 
 use warren_amqp::{Method, basic, channel, confirm, queue, tx};
+use warren_clients::Settings;
 use warren_replication::message::SettleReason;
 use warren_shard::step::Local;
 
-use super::super::Settings;
 use super::super::testing::{Client, Node, short};
 use super::NO_PROPERTIES;
 

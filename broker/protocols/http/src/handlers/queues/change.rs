@@ -3,18 +3,18 @@
 use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
-use warren_broker::local_channel::{Gone, LocalChannel};
+use warren_broker::local_channel::Gone;
 use warren_broker::operations::{Operations, Present, queue_name};
-use warren_broker::ports::ProposalError;
-use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};
+use warren_catalog::{Arguments, Command, DeclareQueue, Outcome};
+use warren_clients::ChannelError;
+use warren_clients::channel::Delete;
 use warren_definitions::arguments::from_json;
 use warren_definitions::fields::{Body, Field, Kind, optional};
-use warren_queue_messages::Closing;
-use warren_replication::types::QueueId;
 
 use crate::auth::User;
 use crate::error::{ApiError, refusal};
-use crate::request::{Query, in_time};
+use crate::handlers::messages;
+use crate::request::Query;
 use crate::state::Api;
 
 /// Fields of the body that declares a queue.
@@ -83,12 +83,9 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
     Ok(matches!(outcome, Outcome::Queue { created: true, .. }))
 }
 
-/// Finds a queue, and checks that the user has this permission for it.
-fn find(api: &Api, user: &User, vhost: &str, name: &str, verb: Verb) -> Result<QueueId, ApiError> {
-    let catalog = api.cluster.catalog();
-    catalog.queue_named(vhost, name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
-    let access = user.access(vhost);
-    Ok(Operations { catalog: &catalog, access: &access, owner: User::owner(api) }.queue(name, Some(verb))?)
+/// Fails with the API's usual error if a queue does not exist.
+fn check_exists(api: &Api, vhost: &str, name: &str) -> Result<(), ApiError> {
+    api.cluster.catalog().queue_named(vhost, name).map(drop).map_err(|refusal| ApiError::missing(refusal.to_string()))
 }
 
 pub(crate) async fn delete(
@@ -97,27 +94,13 @@ pub(crate) async fn delete(
     Path((vhost, name)): Named,
     uri: Uri,
 ) -> Result<StatusCode, ApiError> {
-    let queue = find(&api, &user, &vhost, &name, Verb::Configure)?;
+    check_exists(&api, &vhost, &name)?;
     let query = Query::parse(uri.query());
     let (if_unused, if_empty) = (query.flag("if-unused"), query.flag("if-empty"));
-    let resource = format!("queue '{name}' in vhost '{vhost}'");
-    let mut channel = LocalChannel::open(api.cluster.clone());
-    loop {
-        let mut compared = None;
-        if if_unused || if_empty {
-            match in_time(channel.close(queue, if_unused, if_empty)).await? {
-                Err(Gone) => return Ok(StatusCode::NO_CONTENT),
-                Ok(Closing::InUse) => return Err(ApiError::bad_request(format!("{resource} in use"))),
-                Ok(Closing::NotEmpty) => return Err(ApiError::bad_request(format!("{resource} not empty"))),
-                Ok(Closing::Closed { at, .. }) => compared = Some(at),
-            }
-        }
-        return match api.cluster.propose(&user.name, Command::DeleteQueue { queue, compared }).await {
-            // The catalog changed after the leader had checked the conditions: check them again.
-            Err(ProposalError::Refused(Refusal::Stale(_))) if compared.is_some() => continue,
-            other => Ok(other.map(|_| StatusCode::NO_CONTENT)?),
-        };
-    }
+    messages::channel(&api, &user, &vhost)
+        .delete_queue(Delete { name, if_unused, if_empty, count_messages: false })
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 pub(crate) async fn purge(
@@ -125,13 +108,10 @@ pub(crate) async fn purge(
     Shared(api): Shared<Api>,
     Path((vhost, name)): Named,
 ) -> Result<StatusCode, ApiError> {
-    find(&api, &user, &vhost, &name, Verb::Read)?;
-    let queue = {
-        let (catalog, access) = (api.cluster.catalog(), user.access(&vhost));
-        let operations = Operations { catalog: &catalog, access: &access, owner: User::owner(&api) };
-        operations.queue_to_take_from(&name, "queue.purge")?
-    };
-    let purged = in_time(LocalChannel::open(api.cluster.clone()).purge(queue)).await?;
-    purged.map_err(|gone| refusal(&gone.to_string()))?;
-    Ok(StatusCode::NO_CONTENT)
+    check_exists(&api, &vhost, &name)?;
+    match messages::channel(&api, &user, &vhost).purge_queue(&name).await {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Err(ChannelError::QueueDeleted(_)) => Err(refusal(&Gone.to_string())),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -1,0 +1,95 @@
+//! Waits until queues have processed everything that a channel has sent them.
+//!
+//! A cancel or close must be visible on all nodes before it is confirmed: the consumer is detached, requeued and
+//! published messages are available to the next get, and an auto-delete queue without consumers is deleted.
+
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+use warren_broker::ports::ProposalError;
+use warren_catalog::{Command, Refusal};
+use warren_queue_messages::Closing;
+use warren_replication::types::QueueId;
+use warren_shard::step::{Local, ToChannel};
+
+use crate::context::{Context, ProposalResult};
+
+/// Longer than a failover. A queue that takes longer lacks the mirrors to commit, so no client can observe it either.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The queues that one operation waits for.
+#[derive(Debug, Default)]
+pub(super) struct Barrier {
+    deadline: Option<Instant>,
+    /// The queues that have not answered, by request.
+    requests: FxHashMap<u64, QueueId>,
+    /// The auto-delete queues that are being deleted, by proposal.
+    deletions: FxHashMap<u64, QueueId>,
+}
+
+impl Barrier {
+    /// Creates a barrier for queues that have not lost a consumer.
+    pub(super) fn of(ctx: &mut Context, channel: u16, queues: impl IntoIterator<Item = QueueId>) -> Self {
+        let mut barrier = Self::default();
+        queues.into_iter().for_each(|queue| barrier.add(ctx, channel, queue, false));
+        barrier
+    }
+
+    /// Whether all queues have answered or the barrier has timed out.
+    pub(super) fn is_done(&self) -> bool {
+        self.requests.is_empty() && self.deletions.is_empty()
+            || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
+    /// Adds a queue. With `lost_consumer`, an auto-delete queue is deleted if that consumer was its last. A queue without
+    /// a leader is skipped: it cannot answer, and no client can use it.
+    pub(super) fn add(&mut self, ctx: &mut Context, channel: u16, queue: QueueId, lost_consumer: bool) {
+        let may_delete = {
+            let catalog = ctx.broker().catalog();
+            let Some(declared) = catalog.queue(queue).filter(|queue| queue.assignment.leader.is_some()) else { return };
+            if ctx.is_closing && declared.exclusive == Some(ctx.owner()) {
+                // The connection deletes this queue and waits for that separately.
+                return;
+            }
+            lost_consumer && declared.auto_delete
+        };
+        let (connection, request) = (ctx.info.id, ctx.clients.next_request_id());
+        let message = if may_delete {
+            Local::Close { connection, channel, request, if_unused: true, if_empty: false }
+        } else {
+            Local::Barrier { connection, channel, request }
+        };
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + TIMEOUT);
+        ctx.barrier_deadline = ctx.barrier_deadline.max(Some(deadline));
+        ctx.batch.push(queue, message);
+        self.requests.insert(request, queue);
+    }
+
+    /// Handles an event, which may be a queue's answer.
+    pub(super) fn on_event(&mut self, ctx: &mut Context, channel: u16, event: &ToChannel) {
+        match event {
+            ToChannel::Counted { request, .. } | ToChannel::Gone { request } => {
+                self.requests.remove(request);
+            }
+            ToChannel::Closed { request, closing } => {
+                let Some(queue) = self.requests.remove(request) else { return };
+                if let Closing::Closed { at, .. } = closing {
+                    let proposal = ctx.propose(channel, Command::DeleteQueue { queue, compared: Some(*at) });
+                    self.deletions.insert(proposal, queue);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the result of a proposal, which may be the deletion of one of the queues.
+    pub(super) fn on_proposal(&mut self, ctx: &mut Context, channel: u16, answer: &ProposalResult) {
+        let Some(queue) = self.deletions.remove(&answer.proposal) else { return };
+        // The queue's assignment changed after its leader had agreed, so ask again. If the catalog is unavailable, the
+        // leader retries the deletion itself.
+        if matches!(answer.result, Err(ProposalError::Refused(Refusal::Stale(_)))) {
+            self.add(ctx, channel, queue, true);
+        }
+    }
+}

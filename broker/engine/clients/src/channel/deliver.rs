@@ -1,0 +1,165 @@
+//! Passes messages from queues and streams to the client, as deliveries to consumers or as the results of gets.
+
+use warren_amqp::with_long_header;
+use warren_replication::message::{Message, SettleReason};
+use warren_replication::types::{Offset, QueueId};
+use warren_shard::origin;
+use warren_shard::step::Local;
+
+use super::unacked::Held;
+use super::{Channel, Delivery, Fetched, Pending, Reply, Sink};
+use crate::context::Context;
+use crate::error::ChannelError;
+
+/// The header with a message's offset in its stream.
+const STREAM_OFFSET: &str = "x-stream-offset";
+
+/// A message from a queue that has not been delivered to the client yet.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pub(super) consumer: u64,
+    pub(super) queue: QueueId,
+    pub(super) offset: Offset,
+    pub(super) redelivered: bool,
+    pub(super) message: Message,
+}
+
+impl Channel {
+    /// Fetches the next message of a queue, and replies [`Reply::Fetched`]. With `no_ack`, the message is acknowledged
+    /// immediately.
+    ///
+    /// # Errors
+    /// The queue does not exist, is a stream, or may not be read.
+    pub fn get(&mut self, ctx: &mut Context, name: &str, no_ack: bool) -> Result<(), ChannelError> {
+        let queue = ctx.operate(|operations| operations.queue_to_take_from(name, "basic.get"))?;
+        let request = ctx.clients.next_request_id();
+        self.queues.insert(queue, true, |queue| ctx.queue_exists(queue));
+        if !no_ack {
+            self.start_timing(ctx, queue, None);
+        }
+        self.pending = Some(Pending::Get { request, no_ack, queue: name.to_owned() });
+        ctx.batch.push(queue, Local::Get(ctx.consumer_key(self.number, request)));
+        Ok(())
+    }
+
+    pub(super) fn on_got(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        request: u64,
+        queue: QueueId,
+        delivery_count: Option<u32>,
+        found: Option<(Offset, bool, Message, u64)>,
+    ) {
+        // Otherwise the get belongs to an earlier channel with this number, whose close has requeued the message.
+        let Some(Pending::Get { no_ack, queue: name, .. }) = self.take_request(request) else { return };
+        let Some((offset, redelivered, mut message, remaining)) = found else {
+            self.count(ctx, |counters| counters.got_nothing += 1);
+            return sink.reply(Reply::Fetched(None));
+        };
+        self.prepare(&mut message, delivery_count);
+        let tag = if no_ack {
+            ctx.batch.settle(queue, offset, SettleReason::Acked);
+            self.unacked.next_tag()
+        } else {
+            self.unacked.hold(Held { queue, offset, consumer: None, is_requeued: false })
+        };
+        ctx.trace_delivery(self.number, &message, &name, redelivered);
+        self.count(ctx, |counters| {
+            counters.delivered += 1;
+            counters.got += 1;
+            counters.got_no_ack += u64::from(no_ack);
+            counters.redelivered += u64::from(redelivered);
+        });
+        sink.reply(Reply::Fetched(Some(Fetched { tag, redelivered, message, remaining })));
+    }
+
+    /// Converts a stored message to the form that clients see.
+    #[inline]
+    pub(super) fn prepare(&mut self, message: &mut Message, delivery_count: Option<u32>) {
+        warren_broker::delivery::prepare(message, delivery_count, &mut self.scratch);
+    }
+
+    /// Adds the message's position in its queue to its headers. Links of other sites deduplicate by it
+    /// (REPLICATION.md §4.8).
+    pub(super) fn mark_origin(&self, message: &mut Message, consumer: u64, (offset, floor): (Offset, Offset)) {
+        if let Some(queue) = self.consumers.get(&consumer).and_then(|consumer| consumer.origin) {
+            message.properties = origin::mark(&queue, &message.properties, offset, floor);
+        }
+    }
+
+    /// Handles messages from a stream. Each is delivered with its offset.
+    pub(super) fn on_stream_read(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        queue: QueueId,
+        consumer: u64,
+        messages: Vec<(Offset, Message)>,
+    ) {
+        // The messages of a cancelled consumer remain in the stream and need no requeue.
+        if !self.consumers.contains_key(&consumer) {
+            return;
+        }
+        for (offset, mut message) in messages {
+            self.prepare(&mut message, None);
+            let value = i64::try_from(offset.0).unwrap_or(i64::MAX);
+            // This cannot fail, because malformed properties are rejected when a message is published.
+            if let Ok(properties) = with_long_header(&message.properties, STREAM_OFFSET, value, &mut self.scratch) {
+                message.properties = properties;
+            }
+            self.on_arrival(ctx, sink, Arrival { consumer, queue, offset, redelivered: false, message });
+        }
+    }
+
+    /// Delivers, parks or requeues a message for a consumer.
+    pub(super) fn on_arrival(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
+        if !self.consumers.contains_key(&arrival.consumer) {
+            self.requeue_late_arrival(ctx, &arrival);
+        } else if self.parked.is_empty() && self.has_room() {
+            self.deliver(ctx, sink, arrival);
+            self.rebalance_if_unstable(ctx);
+        } else {
+            // As in RabbitMQ, the channel's prefetch limit also applies to consumers without acknowledgements.
+            self.parked.push_back(arrival);
+        }
+    }
+
+    /// Requeues a message that the queue sent before it learned that the consumer was cancelled.
+    fn requeue_late_arrival(&self, ctx: &mut Context, arrival: &Arrival) {
+        // The close of an earlier channel with this number has already requeued its messages.
+        if arrival.consumer < self.first_request_id {
+            return;
+        }
+        let offsets = vec![arrival.offset];
+        // Only the link of another site itself can state that it has not used a message (REPLICATION.md §4.9).
+        let request = if ctx.access.visitor.is_some() { Local::Return(offsets) } else { Local::GiveBack(offsets) };
+        ctx.batch.push(arrival.queue, request);
+        // Counting it as written preserves the order in which a no-ack consumer's messages are settled.
+        ctx.batch.written(arrival.queue, ctx.consumer_key(self.number, arrival.consumer), 1);
+    }
+
+    pub(super) fn deliver(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
+        let Arrival { consumer: number, queue, offset, redelivered, message } = arrival;
+        let Some(consumer) = self.consumers.get(&number) else { return };
+        let no_ack = consumer.no_ack;
+        let tag = if no_ack {
+            self.unacked.next_tag()
+        } else {
+            self.unacked.hold(Held { queue, offset, consumer: Some(number), is_requeued: false })
+        };
+        if ctx.is_traced() {
+            ctx.trace_delivery(self.number, &message, &consumer.queue_name, redelivered);
+        }
+        sink.deliver(Delivery { consumer_tag: &consumer.tag, tag, redelivered, message });
+        self.count(ctx, |counters| {
+            counters.delivered += 1;
+            counters.delivered_no_ack += u64::from(no_ack);
+            counters.redelivered += u64::from(redelivered);
+        });
+        ctx.written.add(queue, ctx.consumer_key(self.number, number));
+        if let Some(shares) = &mut self.shares {
+            shares.delivered(number, self.unacked.of_consumer(number));
+        }
+    }
+}

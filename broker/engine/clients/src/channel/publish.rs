@@ -1,0 +1,180 @@
+//! Sends messages to the queues that they are routed to, and confirms them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use warren_amqp::ShortStr;
+use warren_broker::direct::Address;
+use warren_broker::operations::{Destinations, OperationError, Publishing};
+use warren_broker::routing::copies;
+use warren_replication::message::Message;
+use warren_replication::types::QueueId;
+use warren_shard::order;
+
+use super::{Channel, Pending, Sink};
+use crate::context::Context;
+use crate::error::ChannelError;
+
+/// The bytes that each publish costs its connection's budget in addition to its own size.
+const OVERHEAD: usize = 128;
+
+/// A message that a client publishes.
+#[derive(Clone, Debug, Default)]
+pub struct Publish {
+    /// The exchange; empty for the default exchange.
+    pub exchange: ShortStr,
+    /// The routing key.
+    pub routing_key: ShortStr,
+    /// The encoded properties.
+    pub properties: Bytes,
+    /// The body.
+    pub body: Bytes,
+    /// Whether the message is returned to the client if it reaches no queue.
+    pub mandatory: bool,
+}
+
+/// An authorized message and its destinations.
+#[derive(Debug)]
+pub(super) struct Routed {
+    pub(super) queues: Arc<[QueueId]>,
+    /// The requesters, if the message is a direct reply.
+    replies: Vec<Address>,
+    pub(super) message: Message,
+    mandatory: bool,
+}
+
+impl Channel {
+    /// Confirms all later publishes, which are numbered from 1. Repeating the call has no effect.
+    ///
+    /// # Errors
+    /// The channel is transactional.
+    pub fn enable_confirms(&mut self) -> Result<(), ChannelError> {
+        if self.transaction.is_some() {
+            return Err(ChannelError::AlreadyTransactional);
+        }
+        self.confirms.enable();
+        Ok(())
+    }
+
+    /// Routes a message and sends it to its queues, or adds it to the transaction. There is no reply.
+    ///
+    /// # Errors
+    /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it.
+    pub fn publish(&mut self, ctx: &mut Context, sink: &mut impl Sink, publish: Publish) -> Result<(), ChannelError> {
+        let routed = self.route(ctx, publish)?;
+        match &mut self.transaction {
+            None => self.send(ctx, sink, routed),
+            Some(transaction) => transaction.publish(routed, ctx.settings().transaction_budget)?,
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn route(&mut self, ctx: &mut Context, publish: Publish) -> Result<Routed, OperationError> {
+        let Publish { exchange, routing_key, properties, body, mandatory } = publish;
+        OperationError::check_size("message", body.len() as u64, ctx.settings().max_message_size)?;
+        let (is_first, is_confirmed) = (self.counters.published == 0, self.confirms.is_enabled());
+        self.count(ctx, |counters| {
+            counters.published += 1;
+            counters.publishers += u64::from(is_first);
+            counters.to_confirm += u64::from(is_confirmed);
+        });
+        let publishing = Publishing {
+            exchange: &exchange,
+            routing_key: &routing_key,
+            properties,
+            reply_to: self.requester.as_ref().map(|requester| requester.address),
+            from_site: self.session.brings_origins(),
+        };
+        let Destinations { queues, replies, properties } =
+            self.publisher.route(&mut ctx.routes, &*ctx.clients.broker, &ctx.access, publishing)?;
+        let message =
+            Message { exchange: exchange.into_bytes(), routing_key: routing_key.into_bytes(), properties, body };
+        Ok(Routed { queues, replies, message, mandatory })
+    }
+
+    /// Sends a message to its destinations. A mandatory message without any is returned to the client.
+    pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
+        let Routed { queues, replies, message, mandatory } = routed;
+        let reached = (queues.len() + replies.len()) as u64;
+        self.count(ctx, |counters| {
+            counters.routed += reached;
+            counters.dropped += u64::from(reached == 0 && !mandatory);
+        });
+        if reached == 0 && mandatory {
+            self.return_unroutable(ctx, sink, message.clone());
+        }
+        if ctx.is_traced() {
+            ctx.trace_publish(self.number, &message, &queues);
+        }
+        let reply = || Message { properties: copies::shown_unqueued(&message.properties), ..message.clone() };
+        ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
+        let weight = message.weight() + OVERHEAD;
+        let sequence = ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.publish(&queues, weight));
+        self.schedule_confirms(ctx);
+        let Some((last, others)) = queues.split_last() else { return };
+        if mandatory && order::is_likely(&message.properties) {
+            self.schedule_commands.insert(sequence, message.clone());
+        }
+        for queue in others {
+            self.send_to(ctx, *queue, sequence, message.clone());
+        }
+        self.send_to(ctx, *last, sequence, message);
+    }
+
+    #[inline]
+    fn send_to(&mut self, ctx: &mut Context, queue: QueueId, sequence: u64, message: Message) {
+        self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
+        ctx.batch.publish(queue, self.session, sequence, message);
+    }
+
+    fn return_unroutable(&mut self, ctx: &mut Context, sink: &mut impl Sink, mut message: Message) {
+        self.count(ctx, |counters| counters.returned += 1);
+        self.prepare(&mut message, None);
+        sink.return_unroutable(message);
+    }
+
+    /// Handles a queue's answer to the publishes in these inclusive ranges of sequence numbers.
+    pub(super) fn on_publish_answer(
+        &mut self,
+        ctx: &mut Context,
+        queue: QueueId,
+        ranges: &[(u64, u64)],
+        accepted: bool,
+    ) {
+        ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.on_answer(queue, ranges, accepted));
+        self.schedule_commands.remove(ranges);
+        self.schedule_confirms(ctx);
+        if let Some(Pending::Commit(commit)) = &mut self.pending {
+            // A queue that was deleted meanwhile does not fail the commit.
+            commit.is_rejected |= !accepted && ctx.queue_exists(queue);
+        }
+    }
+
+    /// Handles schedule commands that matched no delayed message. They are treated like unroutable messages.
+    pub(super) fn on_missed(&mut self, ctx: &mut Context, sink: &mut impl Sink, queue: QueueId, ranges: &[(u64, u64)]) {
+        for message in self.schedule_commands.remove(ranges) {
+            self.return_unroutable(ctx, sink, message);
+        }
+        self.on_publish_answer(ctx, queue, ranges, true);
+    }
+
+    #[inline]
+    fn schedule_confirms(&mut self, ctx: &mut Context) {
+        if !self.is_confirming && self.confirms.has_due() {
+            self.is_confirming = true;
+            ctx.confirming.push(self.number);
+        }
+    }
+
+    /// Passes all due confirms to the sink. See [`Context::next_confirming_channel`].
+    pub fn send_confirms(&mut self, ctx: &mut Context, sink: &mut impl Sink) {
+        self.is_confirming = false;
+        let (acks, nacks) = self.confirms.count_due();
+        self.count(ctx, |counters| {
+            counters.confirmed += acks;
+            counters.nacked += nacks;
+        });
+        self.confirms.take_due(|confirm| sink.confirm(confirm));
+    }
+}

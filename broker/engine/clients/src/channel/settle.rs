@@ -1,0 +1,114 @@
+//! Acknowledges, rejects and requeues the messages that a client holds.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+use warren_broker::operations::not_for_streams;
+use warren_replication::message::SettleReason;
+use warren_replication::types::{Offset, QueueId};
+use warren_shard::step::Local;
+
+use super::barrier::Barrier;
+use super::unacked::Held;
+use super::{Channel, Pending, Sink};
+use crate::context::Context;
+use crate::error::ChannelError;
+
+/// What a client does with a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposition {
+    /// The message is removed from its queue.
+    Ack,
+    /// The message is removed from its queue, and dead-lettered if the queue has a dead-letter exchange.
+    Reject,
+    /// The message returns to its position in the queue.
+    Requeue,
+}
+
+/// Sends a disposition to the message's queue. A stream cannot remove or requeue a message, so there every disposition
+/// only gives the consumer credit, as in RabbitMQ 4.
+#[inline]
+pub(super) fn dispose(
+    ctx: &mut Context,
+    streams: &FxHashMap<QueueId, String>,
+    channel: u16,
+    held: Held,
+    disposition: Disposition,
+) {
+    if !streams.is_empty() && streams.contains_key(&held.queue) {
+        if let Some(consumer) = held.consumer {
+            ctx.batch.credit(held.queue, ctx.consumer_key(channel, consumer));
+        }
+        return;
+    }
+    match disposition {
+        _ if held.is_requeued => {}
+        Disposition::Ack => ctx.batch.settle(held.queue, held.offset, SettleReason::Acked),
+        Disposition::Reject => ctx.batch.settle(held.queue, held.offset, SettleReason::Rejected),
+        Disposition::Requeue => ctx.batch.give_back(held.queue, held.offset),
+    }
+}
+
+impl Channel {
+    /// Settles the delivery with this tag, and with `multiple` all earlier ones. Tag 0 with `multiple` selects all
+    /// deliveries. There is no reply.
+    ///
+    /// # Errors
+    /// The client does not hold the delivery.
+    pub fn settle(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        tag: u64,
+        multiple: bool,
+        disposition: Disposition,
+    ) -> Result<(), ChannelError> {
+        if let Some(transaction) = &mut self.transaction {
+            // The deliveries count against the prefetch limit until the commit.
+            return self.unacked.take(tag, multiple, |tag, held| transaction.settle(tag, held, disposition));
+        }
+        let before = self.unacked.len();
+        self.unacked.take(tag, multiple, |_, held| dispose(ctx, &self.streams, self.number, held, disposition))?;
+        let settled = (before - self.unacked.len()) as u64;
+        match disposition {
+            Disposition::Requeue => self.count(ctx, |counters| counters.requeued += settled),
+            Disposition::Ack | Disposition::Reject => self.count(ctx, |counters| counters.acked += settled),
+        }
+        self.release_parked(ctx, sink);
+        Ok(())
+    }
+
+    /// Settles all deliveries, and replies when their queues have processed that.
+    pub(crate) fn settle_all(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        disposition: Disposition,
+    ) -> Result<(), ChannelError> {
+        let queues: FxHashSet<QueueId> = self.unacked.iter().map(|(_, held)| held.queue).collect();
+        self.settle(ctx, sink, 0, true, disposition)?;
+        self.pending = Some(Pending::Settle(Barrier::of(ctx, self.number, queues)));
+        self.poll_barrier(ctx, sink)
+    }
+
+    /// Returns all unacknowledged messages to their queues, and replies [`Reply::Done`](super::Reply::Done) when they
+    /// are available to other clients.
+    ///
+    /// # Errors
+    /// The client holds messages of a stream.
+    pub fn recover(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
+        if let Some(name) = self.unacked.iter().find_map(|(_, held)| self.streams.get(&held.queue)) {
+            return Err(not_for_streams("basic.recover", ctx.access.queue(name)).into());
+        }
+        let requeued = self.unacked.len() as u64;
+        self.count(ctx, |counters| counters.requeued += requeued);
+        let mut by_queue: FxHashMap<QueueId, Vec<Offset>> = FxHashMap::default();
+        self.unacked.take_all(|_, held| {
+            by_queue.entry(held.queue).or_default().extend((!held.is_requeued).then_some(held.offset));
+        });
+        let queues: Vec<QueueId> = by_queue.keys().copied().collect();
+        for (queue, offsets) in by_queue.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            ctx.batch.push(queue, Local::GiveBack(offsets));
+        }
+        self.pending = Some(Pending::Settle(Barrier::of(ctx, self.number, queues)));
+        self.poll_barrier(ctx, sink)
+    }
+}

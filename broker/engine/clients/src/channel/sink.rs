@@ -1,0 +1,75 @@
+//! The output of a channel.
+
+use warren_amqp::ShortStr;
+use warren_replication::message::Message;
+
+use crate::confirms::Confirm;
+
+/// Receives the output of a channel, in the order in which the client must see it. A protocol implements this trait by
+/// encoding into its output buffer.
+pub trait Sink {
+    /// Completes the channel's current operation.
+    fn reply(&mut self, reply: Reply<'_>);
+
+    /// Delivers a message to a consumer.
+    fn deliver(&mut self, delivery: Delivery<'_>);
+
+    /// Confirms publishes, if [`Channel::enable_confirms`](super::Channel::enable_confirms) was called.
+    fn confirm(&mut self, confirm: Confirm);
+
+    /// Returns a mandatory message that reached no queue. The return precedes the message's confirm.
+    fn return_unroutable(&mut self, message: Message);
+
+    /// Reports that the node has cancelled a consumer, for example because its queue was deleted.
+    fn consumer_cancelled(&mut self, tag: ShortStr);
+}
+
+/// The successful result of an operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply<'a> {
+    /// The operation has no result.
+    Done,
+    /// The consumer with this tag is attached to its queue.
+    Consuming(&'a ShortStr),
+    /// The result of a get; `None` if the queue is empty.
+    Fetched(Option<Fetched>),
+    /// The queue exists.
+    QueueDeclared {
+        /// The queue's name, which the node may have generated.
+        name: &'a str,
+        /// The number of ready messages.
+        messages: u64,
+        /// The number of consumers.
+        consumers: u32,
+    },
+    /// This many messages were purged.
+    Purged(u64),
+    /// The queue was deleted with this many messages.
+    QueueDeleted(u64),
+}
+
+/// A message for a consumer.
+#[derive(Debug)]
+pub struct Delivery<'a> {
+    /// The consumer's tag.
+    pub consumer_tag: &'a ShortStr,
+    /// The tag with which the client settles the message. Tags count from 1 on each channel.
+    pub tag: u64,
+    /// Whether the message may have been delivered before.
+    pub redelivered: bool,
+    /// The message as clients see it.
+    pub message: Message,
+}
+
+/// A message that a client has fetched with a get.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetched {
+    /// The tag with which the client settles the message.
+    pub tag: u64,
+    /// Whether the message may have been delivered before.
+    pub redelivered: bool,
+    /// The message as clients see it.
+    pub message: Message,
+    /// The number of ready messages that remain in the queue.
+    pub remaining: u64,
+}

@@ -1,0 +1,148 @@
+//! Transactions. Publishes are checked and routed when they arrive, but nothing is sent before the commit. The commit
+//! sends the publishes and then the dispositions, and completes when all queues have confirmed. As in RabbitMQ, a crash
+//! during a commit may leave its effects in only some of the queues.
+
+use std::collections::VecDeque;
+
+use rustc_hash::FxHashSet;
+use warren_replication::types::QueueId;
+
+use super::barrier::Barrier;
+use super::publish::Routed;
+use super::settle::{Disposition, dispose};
+use super::unacked::Held;
+use super::{Channel, Pending, Reply, Sink};
+use crate::context::Context;
+use crate::error::ChannelError;
+
+/// A commit pauses while this many bytes are unconfirmed, so that it does not monopolize the queues. The publishes of a
+/// smaller transaction reach each queue together.
+const MAX_IN_FLIGHT: usize = 4 << 20;
+
+/// The operations that wait for the next commit.
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    publishes: Vec<Routed>,
+    /// The memory that `publishes` retains, in bytes.
+    size: usize,
+    /// The settled deliveries with their tags, in the client's order.
+    dispositions: Vec<(u64, Held, Disposition)>,
+    /// How many of them were delivered to consumers and not by a get.
+    of_consumers: usize,
+}
+
+impl Transaction {
+    pub(super) fn publish(&mut self, routed: Routed, budget: usize) -> Result<(), ChannelError> {
+        self.size += size_of::<Routed>() + routed.message.properties.len() + routed.message.body.len();
+        if self.size > budget {
+            return Err(ChannelError::TransactionTooLarge(budget));
+        }
+        self.publishes.push(routed);
+        Ok(())
+    }
+
+    pub(super) fn settle(&mut self, tag: u64, held: Held, disposition: Disposition) {
+        self.of_consumers += usize::from(held.consumer.is_some());
+        self.dispositions.push((tag, held, disposition));
+    }
+
+    /// The numbers of publishes and dispositions.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.publishes.len() as u64, self.dispositions.len() as u64)
+    }
+
+    /// The number of settled deliveries to consumers. They count against the prefetch limit until the commit.
+    pub(super) fn of_consumers(&self) -> usize {
+        self.of_consumers
+    }
+}
+
+/// A commit in progress.
+#[derive(Debug, Default)]
+pub(super) struct Commit {
+    /// The publishes that have yet to be sent.
+    publishes: VecDeque<Routed>,
+    /// The dispositions to send after the last publish; `None` once they are sent.
+    dispositions: Option<Vec<(u64, Held, Disposition)>>,
+    /// Whether a queue has rejected a publish.
+    pub(super) is_rejected: bool,
+    pub(super) barrier: Barrier,
+}
+
+impl Channel {
+    /// Makes all later publishes and dispositions wait for a commit. There is no reply.
+    ///
+    /// # Errors
+    /// The channel has confirms enabled.
+    pub fn enable_transactions(&mut self) -> Result<(), ChannelError> {
+        if self.confirms.is_enabled() {
+            return Err(ChannelError::AlreadyConfirming);
+        }
+        self.transaction.get_or_insert_default();
+        Ok(())
+    }
+
+    /// Commits the transaction and begins the next. Replies [`Reply::Done`] when all publishes are confirmed and all
+    /// requeued messages are back in their queues.
+    ///
+    /// # Errors
+    /// The channel is not transactional, or a queue rejected a publish.
+    pub fn commit(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
+        let Transaction { publishes, dispositions, .. } = self.take_transaction()?;
+        let commit = Commit { publishes: publishes.into(), dispositions: Some(dispositions), ..Commit::default() };
+        self.continue_commit(ctx, sink, Box::new(commit))
+    }
+
+    pub(super) fn continue_commit(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        mut commit: Box<Commit>,
+    ) -> Result<(), ChannelError> {
+        while self.confirms.bytes() < MAX_IN_FLIGHT
+            && let Some(mut routed) = commit.publishes.pop_front()
+        {
+            // A mandatory message whose queues were all deleted meanwhile is returned to the client.
+            if !routed.queues.iter().all(|queue| ctx.queue_exists(*queue)) {
+                routed.queues = routed.queues.iter().copied().filter(|queue| ctx.queue_exists(*queue)).collect();
+            }
+            self.send(ctx, sink, routed);
+        }
+        let dispositions = if commit.publishes.is_empty() { commit.dispositions.take() } else { None };
+        let has_settled = dispositions.is_some();
+        if let Some(dispositions) = dispositions {
+            let requeued = dispositions.iter().filter(|(_, _, disposition)| *disposition == Disposition::Requeue);
+            let queues: FxHashSet<QueueId> = requeued.map(|(_, held, _)| held.queue).collect();
+            for (_, held, disposition) in dispositions {
+                dispose(ctx, &self.streams, self.number, held, disposition);
+            }
+            commit.barrier = Barrier::of(ctx, self.number, queues);
+        }
+        if !commit.publishes.is_empty() || self.confirms.waiting() > 0 || !commit.barrier.is_done() {
+            self.pending = Some(Pending::Commit(commit));
+        } else if commit.is_rejected {
+            return Err(ChannelError::PartialCommit);
+        } else {
+            sink.reply(Reply::Done);
+        }
+        if has_settled {
+            self.release_parked(ctx, sink);
+        }
+        Ok(())
+    }
+
+    /// Discards the transaction and begins the next. The settled deliveries become unacknowledged again. There is no
+    /// reply.
+    ///
+    /// # Errors
+    /// The channel is not transactional.
+    pub fn roll_back(&mut self) -> Result<(), ChannelError> {
+        let transaction = self.take_transaction()?;
+        self.unacked.restore(transaction.dispositions.into_iter().map(|(tag, held, _)| (tag, held)));
+        Ok(())
+    }
+
+    fn take_transaction(&mut self) -> Result<Transaction, ChannelError> {
+        self.transaction.as_deref_mut().map(std::mem::take).ok_or(ChannelError::NotTransactional)
+    }
+}

@@ -1,0 +1,63 @@
+//! The state that all client connections of a node share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use warren_broker::ports::Broker;
+
+use crate::registry::Registry;
+use crate::settings::Settings;
+
+/// The client layer of one node.
+pub struct Clients {
+    pub(crate) broker: Arc<dyn Broker>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) settings: Settings,
+    last_connection_id: AtomicU64,
+    last_request_id: AtomicU64,
+    sockets: Arc<Semaphore>,
+}
+
+impl Clients {
+    /// Creates the client layer. A node must have only one, because it assigns the connection IDs.
+    #[must_use]
+    pub fn new(broker: Arc<dyn Broker>, registry: Arc<Registry>, settings: Settings) -> Arc<Self> {
+        let sockets = Arc::new(Semaphore::new(settings.max_sockets().min(Semaphore::MAX_PERMITS)));
+        let (last_connection_id, last_request_id) = Default::default();
+        Arc::new(Self { broker, registry, settings, last_connection_id, last_request_id, sockets })
+    }
+
+    /// The node that the clients are connected to.
+    #[must_use]
+    pub fn broker(&self) -> &dyn Broker {
+        &*self.broker
+    }
+
+    /// The open connections and the statistics.
+    #[must_use]
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// The limits and timeouts.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// An ID that no other connection of this process has had.
+    pub(crate) fn next_connection_id(&self) -> u64 {
+        self.last_connection_id.fetch_add(1, Relaxed) + 1
+    }
+
+    /// An ID for a consumer or a request to a queue. IDs are never reused, so a late reply cannot match a newer request.
+    pub(crate) fn next_request_id(&self) -> u64 {
+        self.last_request_id.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Reserves one of the sockets that all listeners share. Returns `None` at [`Settings::max_sockets`].
+    pub(crate) fn reserve_socket(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.sockets).try_acquire_owned().ok()
+    }
+}

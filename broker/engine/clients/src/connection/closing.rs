@@ -1,0 +1,119 @@
+//! Closes a connection: returns its messages to their queues and deletes its exclusive queues.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::{debug, warn};
+use warren_broker::events;
+use warren_broker::ports::{Broker, ProposalError};
+use warren_catalog::{Command, Owner};
+
+use super::Connection;
+use crate::channel::{Channel, ClosingChannel};
+use crate::context::{Answer, Context, ProposalResult};
+
+/// The bounds of the exponential backoff between attempts to delete exclusive queues.
+const MIN_RETRY: Duration = Duration::from_millis(200);
+const MAX_RETRY: Duration = Duration::from_secs(5);
+
+/// A connection whose channels are closed. It stays in the registry until it is dropped.
+pub struct ClosingConnection {
+    context: Context,
+    channels: FxHashMap<u16, ClosingChannel>,
+    /// The task that deletes the exclusive queues.
+    cleanup: Option<JoinHandle<()>>,
+}
+
+impl Connection {
+    /// Closes the connection with its `open` channels and those that are already `closing`.
+    pub fn close(self, open: Vec<Channel>, mut closing: Vec<ClosingChannel>) -> ClosingConnection {
+        let mut context = self.context;
+        context.is_closing = true;
+        context.stop_tracing();
+        closing.extend(open.into_iter().map(|channel| channel.close(&mut context)));
+        if let Some(events) = context.events() {
+            events.connection_closed();
+        }
+        context.counters.connections_closed += 1;
+        context.flush();
+        let channels = closing.into_iter().map(|channel| (channel.number(), channel)).collect();
+        let mut connection = ClosingConnection { context, channels, cleanup: None };
+        // Barriers still need the results of pending proposals, so the cleanup cannot take them yet.
+        if connection.context.proposals.is_empty() {
+            connection.start_cleanup();
+        }
+        connection
+    }
+}
+
+impl ClosingConnection {
+    /// Waits until the queues have processed the closing of all channels, or the barriers time out.
+    pub async fn wait_for_queues(&mut self) {
+        let Self { context, channels, .. } = self;
+        loop {
+            channels.retain(|_, channel| !channel.is_closed());
+            context.flush();
+            if channels.is_empty() {
+                break;
+            }
+            let deadline = context.barrier_deadline.unwrap_or_else(Instant::now);
+            match timeout_at(deadline, context.next_answer()).await {
+                Ok(Some(Answer::Queues(events))) => {
+                    for (number, event) in events {
+                        if let Some(channel) = channels.get_mut(&number) {
+                            channel.on_event(context, &event);
+                        }
+                    }
+                }
+                Ok(Some(Answer::Proposal(result))) => {
+                    if let Some(channel) = channels.get_mut(&result.channel) {
+                        channel.on_proposal(context, &result);
+                    }
+                }
+                Ok(None) | Err(_) => break,
+            }
+        }
+        self.start_cleanup();
+    }
+
+    /// Waits until the exclusive queues are deleted, for at most the close timeout. A protocol calls this after
+    /// [`ClosingConnection::wait_for_queues`] and before it confirms the close to its client.
+    pub async fn wait_for_cleanup(&mut self) {
+        if let Some(cleanup) = self.cleanup.take() {
+            // After a timeout, the task continues in the background.
+            let _ = timeout(self.context.settings().close_timeout, cleanup).await;
+        }
+    }
+
+    fn start_cleanup(&mut self) {
+        let context = &mut self.context;
+        if std::mem::take(&mut context.owns_queues) {
+            let (broker, proposals) = (Arc::clone(&context.clients.broker), std::mem::take(&mut context.proposals));
+            self.cleanup = Some(tokio::spawn(delete_exclusive_queues(broker, proposals, context.owner())));
+        }
+    }
+}
+
+/// Deletes a connection's exclusive queues after its pending proposals, which may still create one. Retries until the
+/// cluster agrees. If the process exits first, the queues are deleted when the node registers again.
+async fn delete_exclusive_queues(broker: Arc<dyn Broker>, mut proposals: JoinSet<ProposalResult>, owner: Owner) {
+    while proposals.join_next().await.is_some() {}
+    let mut delay = MIN_RETRY;
+    loop {
+        match broker.propose(events::BROKER, Command::DropOwned { owner }).await {
+            Ok(_) => return,
+            Err(ProposalError::Refused(refusal)) => {
+                warn!(%refusal, "cannot delete the exclusive queues of a closed connection");
+                return;
+            }
+            Err(ProposalError::Unavailable(why)) => {
+                debug!(why, "cannot delete the exclusive queues of a closed connection yet");
+                tokio::time::sleep(delay).await;
+                delay = (delay * 2).min(MAX_RETRY);
+            }
+        }
+    }
+}

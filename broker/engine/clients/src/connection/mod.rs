@@ -1,0 +1,294 @@
+//! An open connection. Each connection is one task that owns its socket and its channels, so nothing is locked.
+//!
+//! The protocol runs the task in *turns*. A turn waits for a read, a write or [`Connection::next_event`], processes the
+//! result, and calls [`Connection::end_turn`], which sends one batch of requests to the shards.
+//!
+//! A connection's memory is bounded: [`Connection::may_read`] is false while too many publishes are unconfirmed or too
+//! much output is unwritten, and the delivery windows limit what queues send. A single read may exceed the budgets.
+
+mod alarm;
+mod closing;
+mod idle;
+mod token;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use warren_broker::direct::{Inbox, Reply as DirectReply};
+
+use crate::channel::Channel;
+use crate::context::{Context, ProposalResult, QueueEvents};
+use crate::net::ReadHalf;
+use crate::registry::Request;
+use crate::report::{ChannelReport, ConnectionReport};
+use alarm::Alarm;
+pub use alarm::AlarmNotice;
+pub use closing::ClosingConnection;
+use idle::IdleDetector;
+use token::Renewal;
+pub use token::RenewalError;
+
+/// The longest interval between the ticks of a connection without heartbeats.
+const MAX_TICK: Duration = Duration::from_secs(30);
+/// How often to check whether a blocked client has disconnected.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A connection to a virtual host.
+pub struct Connection {
+    /// The argument for the methods of this connection's channels.
+    pub context: Context,
+    requests: mpsc::Receiver<Request>,
+    alarm: Alarm,
+    token_expiry: Option<Instant>,
+    renewal: Option<Renewal>,
+    ticks: Interval,
+    idle: IdleDetector,
+    /// A child token, so that connections share no lock.
+    stop: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Bytes read, bytes written, and bytes that wait to be written.
+    received: u64,
+    sent: u64,
+    pending: usize,
+}
+
+/// An event that the protocol has to handle.
+#[derive(Debug)]
+pub enum Event {
+    /// Pass each event to its channel's `on_event`. Drop the events of channels that no longer exist.
+    Queues(QueueEvents),
+    /// Pass the result to its channel's `on_proposal`.
+    Proposal(ProposalResult),
+    /// Pass the reply to its channel's [`Channel::on_direct_reply`].
+    DirectReply(DirectReply),
+    /// An alarm was raised or cleared. Send the [`Connection::take_alarm_notice`], and process buffered input.
+    Alarm,
+    /// Call [`Connection::probe`], and process buffered input.
+    Probe,
+    /// The token from [`Connection::renew_token`] was verified. Process buffered input if it was accepted.
+    TokenRenewed(Result<(), RenewalError>),
+    /// Half of the heartbeat timeout has passed. Handle heartbeats, then proceed as for [`Event::CheckTimeouts`]. A
+    /// connection without heartbeats also receives ticks.
+    Tick,
+    /// Call [`Channel::check_timeouts`] on every channel.
+    CheckTimeouts,
+    /// Call [`Channel::poll_barrier`] on every open channel, and check whether the closing channels are closed.
+    BarrierTimeout,
+    /// The connection has become idle. Release empty buffers.
+    Idle,
+    /// Call [`Connection::send_report`].
+    Report(ReportRequest),
+    /// Close the connection.
+    Close(CloseReason),
+}
+
+/// Why the node closes a connection.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CloseReason {
+    /// An operator closed it, or it may no longer use the virtual host on this node.
+    #[error("{0}")]
+    Forced(String),
+    /// The same for a link from another cluster. Notify the link before waiting for queues: a partitioned node gets no
+    /// answers from them, and the link can use another node meanwhile.
+    #[error("{0}")]
+    Redirected(String),
+    /// The client did not renew its access token in time.
+    #[error("the access token has expired")]
+    TokenExpired,
+    /// The node is stopping.
+    #[error("broker forced connection closure with reason 'shutdown'")]
+    Shutdown,
+}
+
+/// An operator's request for the state of the connection.
+#[derive(Debug)]
+pub struct ReportRequest(oneshot::Sender<ConnectionReport>);
+
+impl Connection {
+    pub(crate) fn new(mut context: Context, requests: mpsc::Receiver<Request>, stop: &CancellationToken) -> Self {
+        let heartbeat = Duration::from_secs(context.info.tuning.heartbeat.into());
+        let tick = match (heartbeat / 2, context.settings().consumer_timeout / 4) {
+            (Duration::ZERO, Duration::ZERO) => MAX_TICK,
+            (Duration::ZERO, for_timeouts) => MAX_TICK.min(for_timeouts),
+            (for_heartbeats, _) => for_heartbeats,
+        };
+        let mut ticks = tokio::time::interval_at(Instant::now() + tick, tick);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        context.counters.connections += 1;
+        if let Some(events) = context.events() {
+            events.connection_created();
+        }
+        Self {
+            requests,
+            alarm: Alarm::new(context.broker().blocked()),
+            token_expiry: context.access.token().map(token::expiry),
+            renewal: None,
+            ticks,
+            idle: IdleDetector::default(),
+            stop: Box::pin(stop.child_token().cancelled_owned()),
+            received: 0,
+            sent: 0,
+            pending: 0,
+            context,
+        }
+    }
+
+    /// Waits for the next event. Cancel safe.
+    pub async fn next_event(&mut self) -> Event {
+        loop {
+            let probe = self.alarm.blocks().then(|| Instant::now() + PROBE_INTERVAL);
+            let has_room = self.has_room(self.pending);
+            let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
+            return tokio::select! {
+                Some(events) = context.queue_events.recv() => {
+                    context.refresh();
+                    Event::Queues(context.channel_events(events))
+                }
+                Some(Ok(result)) = context.proposals.join_next(), if !context.proposals.is_empty() => {
+                    context.refresh();
+                    Event::Proposal(result)
+                }
+                reply = next_reply(&mut context.inbox), if has_room && context.inbox.is_some() => Event::DirectReply(reply),
+                Ok(()) = alarm.changed() => Event::Alarm,
+                () = sleep_until(probe) => Event::Probe,
+                _ = ticks.tick() => Event::Tick,
+                () = sleep_until(context.next_timeout_check) => {
+                    context.next_timeout_check = None;
+                    Event::CheckTimeouts
+                }
+                () = sleep_until(context.barrier_deadline) => {
+                    context.barrier_deadline = None;
+                    Event::BarrierTimeout
+                }
+                () = idle.becomes_idle(self.received + self.sent) => {
+                    context.written.shrink();
+                    Event::Idle
+                }
+                verified = token::verified(renewal), if renewal.is_some() => {
+                    Event::TokenRenewed(self.on_token_verified(verified))
+                }
+                () = sleep_until(self.token_expiry) => {
+                    if !self.is_token_expired() {
+                        continue;
+                    }
+                    Event::Close(CloseReason::TokenExpired)
+                }
+                Some(request) = requests.recv() => match request {
+                    Request::Report(sender) => Event::Report(ReportRequest(sender)),
+                    Request::Close(reason) if context.access.visitor.is_some() => Event::Close(CloseReason::Redirected(reason)),
+                    Request::Close(reason) => Event::Close(CloseReason::Forced(reason)),
+                },
+                () = stop => Event::Close(CloseReason::Shutdown),
+            };
+        }
+    }
+
+    /// Takes further queue events for the current turn, unless `pending` bytes of output exhaust the budget.
+    pub fn more_queue_events(&mut self, pending: usize) -> Option<QueueEvents> {
+        let events = self.has_room(pending).then(|| self.context.queue_events.try_recv().ok())??;
+        Some(self.context.channel_events(events))
+    }
+
+    /// Takes a further direct reply for the current turn, unless `pending` bytes of output exhaust the budget.
+    pub fn more_direct_replies(&mut self, pending: usize) -> Option<DirectReply> {
+        self.has_room(pending).then(|| self.context.inbox.as_mut()?.next_now())?
+    }
+
+    fn has_room(&self, pending: usize) -> bool {
+        pending < self.context.settings().output_budget
+    }
+
+    /// Whether the protocol may read from the socket.
+    #[must_use]
+    pub fn may_read(&self) -> bool {
+        let (unconfirmed, settings) = (self.context.unconfirmed, self.context.settings());
+        !self.is_paused()
+            && unconfirmed.bytes < settings.publish_budget
+            && unconfirmed.messages < settings.publish_budget_messages
+            && self.has_room(self.pending)
+    }
+
+    /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm or a token
+    /// renewal.
+    #[must_use]
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.renewal.is_some() || self.alarm.blocks()
+    }
+
+    /// Marks the client as a publisher, which alarms block. Call it when a publish begins to arrive.
+    #[inline]
+    pub fn mark_publisher(&mut self) {
+        self.alarm.is_publisher = true;
+    }
+
+    /// Takes the notification about an alarm that the client is due, if any. Call it at the end of each turn.
+    pub fn take_alarm_notice(&mut self) -> Option<AlarmNotice> {
+        self.alarm.take_notice()
+    }
+
+    /// Checks whether a blocked client has disconnected. If so, its remaining input is no longer blocked.
+    pub fn probe(&mut self, reader: &dyn ReadHalf) {
+        self.alarm.is_disconnected = reader.is_disconnected();
+    }
+
+    /// Begins a turn that has read this many bytes.
+    pub fn on_read(&mut self, bytes: usize) {
+        self.received += bytes as u64;
+        self.alarm.refresh();
+        self.context.refresh();
+    }
+
+    /// Records that the socket has accepted this many bytes of the output.
+    pub fn on_written(&mut self, bytes: usize) {
+        self.sent += bytes as u64;
+        self.context.written.report(self.sent, &mut self.context.batch);
+    }
+
+    /// The number of bytes that the socket has accepted.
+    #[must_use]
+    pub fn bytes_sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Ends a turn, after which `pending` bytes of output wait to be written.
+    pub fn end_turn(&mut self, pending: usize) {
+        self.pending = pending;
+        self.context.written.end_turn(self.sent + pending as u64);
+        self.context.flush();
+    }
+
+    /// Answers a request for the state of the connection and its open channels.
+    pub fn send_report<'a>(&self, request: ReportRequest, channels: impl Iterator<Item = &'a Channel>) {
+        let mut channels: Vec<ChannelReport> = channels.map(|channel| channel.report(&self.context)).collect();
+        channels.sort_by_key(|channel| channel.number);
+        // The requester may have timed out.
+        let _ = request.0.send(ConnectionReport {
+            info: Arc::clone(&self.context.info),
+            state: self.alarm.state(),
+            received: self.received,
+            sent: self.sent,
+            pending: self.pending as u64,
+            channels,
+        });
+    }
+}
+
+/// Waits until a deadline, or forever if there is none. Deadlines are rare, so the timer is boxed to keep the task small.
+pub async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => Box::pin(tokio::time::sleep_until(deadline)).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for the next direct reply, or forever if there is no inbox.
+async fn next_reply(inbox: &mut Option<Inbox>) -> DirectReply {
+    match inbox {
+        Some(inbox) => inbox.next().await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,258 @@
+//! The state that the channels of one connection share.
+//!
+//! Channels only add to this state. [`Context::flush`] passes it on once per turn, so a message costs no lock and
+//! touches no shared counter.
+
+mod firehose;
+mod written;
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use warren_broker::batch::Batch;
+use warren_broker::direct::{Address, Inbox};
+use warren_broker::history;
+use warren_broker::operations::{Access, OperationError, Operations, Routes};
+use warren_broker::ports::{Broker, ProposalError};
+use warren_broker::tally::{Tallies, Tally};
+use warren_catalog::{Command, Outcome, Owner};
+use warren_queue_messages::ConsumerKey;
+use warren_replication::message::Message;
+use warren_replication::types::{Process, QueueId, Session};
+use warren_shard::step::ToChannel;
+
+use crate::clients::Clients;
+use crate::confirms::Unconfirmed;
+use crate::events::ConnectionEvents;
+use crate::registry::Registration;
+use crate::report::ConnectionInfo;
+use crate::settings::Settings;
+use firehose::Firehose;
+use written::WrittenDeliveries;
+
+/// A message from a queue to a channel. Protocols pass it on without inspecting it.
+pub type QueueEvent = ToChannel;
+
+/// The events from one turn of a shard, each with the number of its channel.
+pub type QueueEvents = Vec<(u16, QueueEvent)>;
+
+/// A connection as its channels see it.
+pub struct Context {
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) info: Arc<ConnectionInfo>,
+    pub(crate) access: Access,
+    /// `None` for a request, which is not listed as a connection and does not count against connection limits.
+    pub(crate) registration: Option<Registration>,
+    process: Process,
+    /// The counts since the last flush.
+    pub(crate) counters: Tally,
+    protocol_counters: Arc<Tallies>,
+    /// The requests to queues since the last flush.
+    pub(crate) batch: Batch,
+    pub(crate) queue_events: mpsc::UnboundedReceiver<QueueEvents>,
+    pub(crate) routes: Routes,
+    /// The direct replies that this connection has published since the last flush.
+    pub(crate) replies: Vec<(Address, Message)>,
+    /// The direct replies for this connection's requesters. Created for the first requester.
+    pub(crate) inbox: Option<Inbox>,
+    pub(crate) proposals: JoinSet<ProposalResult>,
+    last_proposal: u64,
+    pub(crate) unconfirmed: Unconfirmed,
+    pub(crate) written: WrittenDeliveries,
+    /// The channels that have confirms to send at the end of the turn.
+    pub(crate) confirming: Vec<u16>,
+    /// Whether the connection has exclusive queues or is declaring one.
+    pub(crate) owns_queues: bool,
+    /// Whether the connection is closing, so that its exclusive queues are about to be deleted.
+    pub(crate) is_closing: bool,
+    /// When the last barrier times out.
+    pub(crate) barrier_deadline: Option<Instant>,
+    /// When to check a consumer timeout that is too short for the regular ticks.
+    pub(crate) next_timeout_check: Option<Instant>,
+    /// The first sequence number of the next channel. It exceeds those of all closed channels, so that late confirms
+    /// for an earlier channel with the same number do not match.
+    pub(crate) first_sequence: u64,
+    /// The number of sessions that were started.
+    sessions: u32,
+    /// Set while the virtual host is traced.
+    firehose: Option<Box<Firehose>>,
+}
+
+/// The catalog's answer to a change that a channel proposed.
+#[derive(Debug)]
+pub struct ProposalResult {
+    /// The channel's number.
+    pub channel: u16,
+    pub(crate) proposal: u64,
+    pub(crate) result: Result<Outcome, ProposalError>,
+}
+
+/// An answer to something that a channel has requested.
+pub(crate) enum Answer {
+    Queues(QueueEvents),
+    Proposal(ProposalResult),
+}
+
+impl Context {
+    pub(crate) fn new(
+        clients: Arc<Clients>,
+        info: Arc<ConnectionInfo>,
+        access: Access,
+        registration: Option<Registration>,
+    ) -> Self {
+        let broker = clients.broker();
+        let (sender, queue_events) = mpsc::unbounded_channel();
+        broker.register(info.id, sender);
+        let mut context = Self {
+            process: broker.process(),
+            counters: Tally::default(),
+            protocol_counters: clients.registry.counters_of(info.protocol),
+            batch: Batch::default(),
+            queue_events,
+            routes: Routes::new(broker.routing(), broker.exchange_tallies()),
+            replies: Vec::new(),
+            inbox: None,
+            proposals: JoinSet::new(),
+            last_proposal: 0,
+            unconfirmed: Unconfirmed::default(),
+            written: WrittenDeliveries::default(),
+            confirming: Vec::new(),
+            owns_queues: false,
+            is_closing: false,
+            barrier_deadline: None,
+            next_timeout_check: None,
+            first_sequence: 1,
+            sessions: 0,
+            firehose: None,
+            clients,
+            info,
+            access,
+            registration,
+        };
+        context.update_tracing();
+        context
+    }
+
+    /// The node that the client is connected to.
+    #[must_use]
+    #[inline]
+    pub fn broker(&self) -> &dyn Broker {
+        &*self.clients.broker
+    }
+
+    /// The node's limits and timeouts.
+    #[must_use]
+    #[inline]
+    pub fn settings(&self) -> &Settings {
+        &self.clients.settings
+    }
+
+    /// The connection's identity.
+    #[must_use]
+    #[inline]
+    pub fn info(&self) -> &ConnectionInfo {
+        &self.info
+    }
+
+    /// This connection as the owner of exclusive queues.
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        Owner { process: self.process, connection: self.info.id }
+    }
+
+    /// Checks an operation against the catalog as this connection's user.
+    ///
+    /// # Errors
+    /// The operation's error.
+    pub fn operate<T>(
+        &self,
+        operation: impl FnOnce(Operations<'_>) -> Result<T, OperationError>,
+    ) -> Result<T, OperationError> {
+        let catalog = self.broker().catalog();
+        operation(Operations { catalog: &catalog, access: &self.access, owner: self.owner() })
+    }
+
+    /// Takes the number of a channel that has confirms due. At the end of a turn, the protocol calls
+    /// [`send_confirms`](crate::channel::Channel::send_confirms) on each such channel that is still open.
+    #[inline]
+    pub fn next_confirming_channel(&mut self) -> Option<u16> {
+        self.confirming.pop()
+    }
+
+    /// Publishes the counters, and sends the collected requests to the queues and the direct replies to their nodes.
+    pub(crate) fn flush(&mut self) {
+        self.protocol_counters.take(&mut self.counters);
+        self.routes.tell();
+        if !self.batch.is_empty() {
+            self.clients.broker.submit(self.batch.take());
+        }
+        if !self.replies.is_empty() {
+            self.clients.broker.direct().send(std::mem::take(&mut self.replies));
+        }
+    }
+
+    /// Applies changes of routes, permissions and tracing. Called at the start of each turn.
+    pub(crate) fn refresh(&mut self) {
+        if self.routes.refresh() {
+            self.update_tracing();
+        }
+    }
+
+    /// Waits for the next answer from a queue or the catalog. Returns `None` if the node is stopping. Cancel safe.
+    pub(crate) async fn next_answer(&mut self) -> Option<Answer> {
+        tokio::select! {
+            Some(events) = self.queue_events.recv() => Some(Answer::Queues(self.channel_events(events))),
+            Some(Ok(result)) = self.proposals.join_next(), if !self.proposals.is_empty() => Some(Answer::Proposal(result)),
+            else => None,
+        }
+    }
+
+    /// The publisher of events, unless this is a request.
+    pub(crate) fn events(&self) -> Option<ConnectionEvents<'_>> {
+        self.registration.as_ref().map(|_| ConnectionEvents { broker: self.broker(), info: &self.info })
+    }
+
+    pub(crate) fn queue_exists(&self, queue: QueueId) -> bool {
+        self.broker().catalog().queue(queue).is_some()
+    }
+
+    /// Starts the session in which queues deduplicate a channel's publishes (REPLICATION.md §4.8).
+    pub(crate) fn start_session(&mut self, channel: u16) -> Session {
+        self.sessions += 1;
+        Session { process: self.process, connection: self.info.id, channel, opened: self.sessions - 1 }
+    }
+
+    /// The key under which queues know a consumer or a get.
+    #[inline]
+    pub(crate) fn consumer_key(&self, channel: u16, number: u64) -> ConsumerKey {
+        ConsumerKey { process: self.process, connection: self.info.id, channel, number }
+    }
+
+    /// Proposes a command to the cluster. Returns the number of the [`ProposalResult`] that follows.
+    pub(crate) fn propose(&mut self, channel: u16, command: Command) -> u64 {
+        let result = history::propose(&self.clients.broker, &self.access.user, command);
+        self.spawn_proposal(channel, result)
+    }
+
+    /// Delivers the output of a future as a [`ProposalResult`], and returns its number.
+    pub(crate) fn spawn_proposal(
+        &mut self,
+        channel: u16,
+        result: impl Future<Output = Result<Outcome, ProposalError>> + Send + 'static,
+    ) -> u64 {
+        self.last_proposal += 1;
+        let proposal = self.last_proposal;
+        self.proposals.spawn(async move { ProposalResult { channel, proposal, result: result.await } });
+        proposal
+    }
+}
+
+impl Drop for Context {
+    fn drop(&mut self) {
+        self.stop_tracing();
+        self.flush();
+        self.clients.broker.unregister(self.info.id);
+    }
+}

@@ -1,0 +1,77 @@
+//! Tracks which deliveries the socket has accepted. Reporting them to their queues reopens the delivery windows, which
+//! bounds the memory of a client that stops reading.
+
+use std::collections::VecDeque;
+
+use warren_broker::batch::Batch;
+use warren_queue_messages::ConsumerKey;
+use warren_replication::types::QueueId;
+
+/// The deliveries in a connection's output buffer.
+#[derive(Debug, Default)]
+pub(crate) struct WrittenDeliveries {
+    /// The deliveries of the current turn. A turn has few consumers, so a linear search suffices.
+    turn: Vec<Deliveries>,
+    /// The deliveries of earlier turns, each with the position in the output stream at which the turn ends.
+    unwritten: VecDeque<(u64, Vec<Deliveries>)>,
+}
+
+#[derive(Debug)]
+struct Deliveries {
+    queue: QueueId,
+    consumer: ConsumerKey,
+    count: u32,
+}
+
+impl WrittenDeliveries {
+    /// Records a delivery that was added to the output.
+    #[inline]
+    pub(crate) fn add(&mut self, queue: QueueId, consumer: ConsumerKey) {
+        match self.turn.iter_mut().rev().find(|known| known.consumer.number == consumer.number) {
+            Some(known) => known.count += 1,
+            None => self.turn.push(Deliveries { queue, consumer, count: 1 }),
+        }
+    }
+
+    /// Ends a turn whose output ends at this position in the stream.
+    pub(crate) fn end_turn(&mut self, end: u64) {
+        if !self.turn.is_empty() {
+            self.unwritten.push_back((end, std::mem::take(&mut self.turn)));
+        }
+    }
+
+    /// Reports the deliveries that lie within the first `written` bytes of the stream.
+    pub(crate) fn report(&mut self, written: u64, batch: &mut Batch) {
+        while let Some((_, turn)) = self.unwritten.pop_front_if(|(end, _)| *end <= written) {
+            for deliveries in turn {
+                batch.written(deliveries.queue, deliveries.consumer, deliveries.count);
+            }
+        }
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        self.unwritten.shrink_to_fit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_fake_broker::PROCESS;
+    use warren_shard::step::Local;
+
+    use super::*;
+
+    #[test]
+    fn deliveries_are_reported_only_after_their_last_byte() {
+        let key = |number| ConsumerKey { process: PROCESS, connection: 1, channel: 1, number };
+        let (mut written, mut batch, queue) = (WrittenDeliveries::default(), Batch::default(), QueueId(7));
+        for number in [1, 2, 1] {
+            written.add(queue, key(number));
+        }
+        written.end_turn(24);
+        written.report(20, &mut batch);
+        assert!(batch.is_empty());
+        written.report(24, &mut batch);
+        assert_eq!(batch.take(), [(queue, Local::Written(key(1), 2)), (queue, Local::Written(key(2), 1))]);
+    }
+}

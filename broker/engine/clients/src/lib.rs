@@ -1,0 +1,41 @@
+//! The client layer that all protocols share. A protocol crate adds its codec and its own state machine.
+//!
+//! The node creates one [`Clients`] and hands it to every protocol. A connection then passes through these types:
+//!
+//! 1. A [`listener::Listener`] accepts the socket, reads the PROXY protocol header, terminates TLS, and calls the
+//!    protocol's [`listener::Handler`].
+//! 2. A [`handshake::Handshake`] authenticates the client, applies the limits, and adds it to the [`Registry`].
+//! 3. A [`connection::Connection`] waits for everything except the socket: queues, the catalog, alarms, token expiry
+//!    and operators. It also decides when the protocol must stop reading.
+//! 4. Each [`channel::Channel`] publishes, consumes and settles. Channels do no I/O. They collect requests to queues in
+//!    the connection's [`context::Context`], and pass results to the protocol's [`channel::Sink`].
+//!
+//! A protocol without connections, such as HTTP, drives the same channel through [`request::RequestChannel`].
+//!
+//! Clients name exchanges and queues, and every name is resolved by [`warren_broker::operations`], which checks the
+//! user's permissions. No public function accepts a queue ID.
+
+pub mod channel;
+mod clients;
+mod confirms;
+pub mod connection;
+pub mod context;
+mod error;
+mod events;
+pub mod handshake;
+pub mod listener;
+pub mod net;
+mod registry;
+pub mod report;
+pub mod request;
+pub mod sasl;
+mod settings;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+mod tests;
+pub mod tls;
+
+pub use clients::Clients;
+pub use error::{ChannelError, LimitError};
+pub use registry::Registry;
+pub use settings::Settings;

@@ -1,0 +1,241 @@
+//! Accepts clients and starts a task for each connection.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{Instrument, debug, info, info_span, warn};
+use warren_broker::authorization::Principal;
+use warren_broker::refused;
+
+use crate::clients::Clients;
+use crate::handshake::Handshake;
+use crate::net::proxy_protocol::{self, ProxyError};
+use crate::net::{Peer, Socket};
+use crate::settings::Settings;
+use crate::tls;
+
+/// The idle time before TCP keepalive begins. Four probes follow within the same time again.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+/// The delay after a failed accept, for example when the process is out of file descriptors.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// The listen backlog. It is large because all clients reconnect simultaneously after a failover, and a dropped
+/// connection attempt is retried only after a second.
+const BACKLOG: u32 = 4096;
+
+/// The future that serves one connection.
+pub type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// A protocol's entry point.
+pub trait Handler: Send + Sync + 'static {
+    /// The protocol's name in the log.
+    fn name(&self) -> &'static str;
+
+    /// Serves a connection from its first byte until it is closed.
+    ///
+    /// The future is boxed here because an `async fn` is compiled in the crate that awaits it. The box keeps a
+    /// protocol's code in its own crate.
+    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture;
+}
+
+/// A bound socket that does not accept clients yet.
+#[derive(Debug)]
+pub struct Listener {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: Option<Arc<tls::Server>>,
+}
+
+/// The state that the connections of a listener share.
+struct Acceptor {
+    clients: Arc<Clients>,
+    handler: Arc<dyn Handler>,
+    tls: Option<Arc<tls::Server>>,
+    stop: CancellationToken,
+}
+
+impl Listener {
+    /// Binds an address. Port 0 selects a free port. With `tls`, clients must use TLS.
+    ///
+    /// # Errors
+    /// The address cannot be bound. The error names it.
+    pub fn bind(address: SocketAddr, tls: Option<tls::Server>) -> io::Result<Self> {
+        let listen = || {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+            // Allows a restarted node to bind the port immediately.
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            socket.listen(BACKLOG)
+        };
+        let socket =
+            listen().map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
+        Ok(Self { address: socket.local_addr()?, socket, tls: tls.map(Arc::new) })
+    }
+
+    /// The bound address.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Starts to pass clients to `handler`. `stop` closes the connections, and the task ends after the last of them.
+    pub fn spawn(self, clients: Arc<Clients>, handler: Arc<dyn Handler>, stop: CancellationToken) -> JoinHandle<()> {
+        let Self { socket, address, tls } = self;
+        info!(%address, "listening for {} connections{}", handler.name(), if tls.is_some() { " with TLS" } else { "" });
+        let acceptor = Arc::new(Acceptor { clients, handler, tls, stop });
+        tokio::spawn(async move {
+            let connections = TaskTracker::new();
+            let reload_certificates = async {
+                if let Some(tls) = &acceptor.tls {
+                    tls.reload_on_change().await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = acceptor.accept_all(socket, &connections) => {}
+                () = reload_certificates => {}
+                () = acceptor.stop.cancelled() => {}
+            }
+            connections.close();
+            connections.wait().await;
+        })
+    }
+}
+
+/// Starts a task that serves one of the node's own links. See [`Handshake::for_link`] for the arguments.
+pub fn spawn_link(
+    clients: Arc<Clients>,
+    handler: Arc<dyn Handler>,
+    stream: UnixStream,
+    owner: Principal,
+    brings_origins: bool,
+    stop: CancellationToken,
+) {
+    let handshake = Handshake::for_link(clients, owner, brings_origins, stop);
+    let span = info_span!("link", number = handshake.id());
+    tokio::spawn(handler.serve(stream.into(), handshake).instrument(span));
+}
+
+impl Acceptor {
+    async fn accept_all(self: &Arc<Self>, socket: TcpListener, connections: &TaskTracker) {
+        loop {
+            let (stream, address) = match socket.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY).await;
+                    continue;
+                }
+            };
+            // Reserved here, because more clients may be accepted before the task runs.
+            let Some(permit) = self.clients.reserve_socket() else {
+                refused::log(None, address.ip().to_canonical(), "too many pending handshakes");
+                continue;
+            };
+            let acceptor = Arc::clone(self);
+            connections.spawn(async move {
+                // Boxed so that the state of the TLS handshake is freed when the handshake ends.
+                let connection = Box::pin(acceptor.start(stream, address)).await;
+                if let Some(connection) = connection {
+                    connection.await;
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    /// Sets up the transport and hands the socket to the protocol. Returns `None` if the connection must be dropped.
+    async fn start(&self, stream: TcpStream, address: SocketAddr) -> Option<impl Future<Output = ()> + use<>> {
+        let (socket, peer) = self.stop.run_until_cancelled(self.establish(stream, address)).await??;
+        let ip = peer.address.ip();
+        let handshake = Handshake::for_client(Arc::clone(&self.clients), peer, self.stop.clone());
+        let span = info_span!("connection", number = handshake.id(), peer = %ip);
+        Some(Arc::clone(&self.handler).serve(socket, handshake).instrument(span))
+    }
+
+    async fn establish(&self, mut stream: TcpStream, address: SocketAddr) -> Option<(Socket, Peer)> {
+        let settings = &self.clients.settings;
+        set_options(&stream);
+        let address = client_address(&mut stream, address, settings).await?;
+        // There is no local address if the client has already disconnected.
+        let peer = Peer::plain(address, stream.local_addr().ok()?);
+        let Some(tls) = &self.tls else { return Some((stream.into(), peer)) };
+        match timeout(settings.handshake_timeout, tls.accept(stream, peer)).await {
+            Ok(Ok(established)) => return Some(established),
+            Ok(Err(error)) => warn!(peer = %address, %error, "TLS handshake failed"),
+            Err(_) => debug!(peer = %address, "the TLS handshake timed out"),
+        }
+        None
+    }
+}
+
+/// The client's address, which the proxy reports if there is one. Returns `None` if the connection must be dropped.
+async fn client_address(stream: &mut TcpStream, peer: SocketAddr, settings: &Settings) -> Option<SocketAddr> {
+    if !settings.proxy_protocol {
+        return Some(peer);
+    }
+    match timeout(settings.handshake_timeout, proxy_protocol::read_header(stream)).await {
+        Ok(Ok(client)) => return Some(client.unwrap_or(peer)),
+        Ok(Err(ProxyError::NoData)) => debug!(%peer, "connection closed without sending data"),
+        Ok(Err(error)) => warn!(%peer, %error, "closed"),
+        Err(_) => warn!(%peer, "closed: timed out waiting for the PROXY protocol header"),
+    }
+    None
+}
+
+/// Disables Nagle's algorithm and enables keepalive, which detects a dead client that has no heartbeats or is not
+/// being read.
+fn set_options(stream: &TcpStream) {
+    if let Err(error) = stream.set_nodelay(true) {
+        debug!(%error, "cannot set TCP_NODELAY");
+    }
+    let keepalive = sockopt::set_socket_keepalive(stream, true)
+        .and_then(|()| sockopt::set_tcp_keepidle(stream, KEEPALIVE))
+        .and_then(|()| sockopt::set_tcp_keepintvl(stream, KEEPALIVE / 4))
+        .and_then(|()| sockopt::set_tcp_keepcnt(stream, 4));
+    if let Err(error) = keepalive {
+        debug!(%error, "cannot enable TCP keepalive");
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    /// The address that is used for a client that sends `data`, and the socket's own peer address.
+    async fn addresses(data: &[u8], proxy_protocol: bool) -> (Option<SocketAddr>, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut proxy = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut stream, peer) = listener.accept().await.unwrap();
+        proxy.write_all(data).await.unwrap();
+        let settings = Settings { proxy_protocol, handshake_timeout: Duration::from_millis(50), ..Settings::default() };
+        (client_address(&mut stream, peer, &settings).await, peer)
+    }
+
+    #[tokio::test]
+    async fn a_client_behind_a_proxy_has_its_own_address() {
+        let header = b"PROXY TCP4 203.0.113.7 10.0.0.1 4711 5672\r\n";
+        assert_eq!(addresses(header, true).await.0, "203.0.113.7:4711".parse().ok());
+        let (found, peer) = addresses(header, false).await;
+        assert_eq!(found, Some(peer), "the header is not trusted without the option");
+        let (found, peer) = addresses(b"PROXY UNKNOWN\r\n", true).await;
+        assert_eq!(found, Some(peer));
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_complete_header_is_dropped() {
+        assert_eq!(addresses(b"AMQP\x00\x00\x09\x01........", true).await.0, None);
+        assert_eq!(addresses(b"PRO", true).await.0, None);
+    }
+}

@@ -1,0 +1,131 @@
+//! Descriptions of clients for operators. Each connection owns its state and reports it on request, so nothing is
+//! shared in the meantime.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use warren_amqp::FieldTable;
+use warren_broker::tally::Tally;
+use warren_replication::types::QueueId;
+
+/// The names under which RabbitMQ's tools expect a protocol.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Protocol {
+    /// The name in the HTTP API, such as `AMQP 0-9-1`.
+    pub name: &'static str,
+    /// The name in events, which is an Erlang term such as `{0,9,1}`.
+    pub event_name: &'static str,
+    /// The `protocol` label of metrics, such as `amqp091`. Protocols with the same label share their counters.
+    pub metrics_label: &'static str,
+}
+
+/// The properties of a connection that do not change once it is open.
+#[derive(Clone, Debug)]
+pub struct ConnectionInfo {
+    /// The connection's ID, which is unique within the node's process.
+    pub id: u64,
+    /// The protocol that the client speaks.
+    pub protocol: &'static Protocol,
+    /// The connection's name, in RabbitMQ's format `FROM:PORT -> TO:PORT`.
+    pub name: String,
+    /// The user; empty for the node's own links.
+    pub user: String,
+    /// The virtual host.
+    pub vhost: String,
+    /// The client's address and the address that it connected to; `None` for the node's own links.
+    pub addresses: Option<(SocketAddr, SocketAddr)>,
+    /// The authentication mechanism, such as `PLAIN`.
+    pub mechanism: String,
+    /// The TLS parameters, if the connection is encrypted.
+    pub tls: Option<TlsInfo>,
+    /// The properties that the client sent about itself.
+    pub properties: FieldTable,
+    /// When the connection was opened.
+    pub since: SystemTime,
+    /// The negotiated limits.
+    pub tuning: Tuning,
+}
+
+/// The limits that a client and the node have negotiated. A protocol leaves those that it lacks at 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tuning {
+    /// The maximum number of channels.
+    pub channel_max: u16,
+    /// The maximum frame size in bytes, including overhead.
+    pub frame_max: u32,
+    /// The heartbeat timeout in seconds.
+    pub heartbeat: u16,
+}
+
+/// The negotiated TLS parameters, with RabbitMQ's names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsInfo {
+    /// `tlsv1.3` or `tlsv1.2`.
+    pub protocol: String,
+    /// Such as `aes_256_gcm`.
+    pub cipher: String,
+}
+
+/// The current state of a connection.
+#[derive(Clone, Debug)]
+pub struct ConnectionReport {
+    /// The connection's identity.
+    pub info: Arc<ConnectionInfo>,
+    /// `running`; `blocking` if an alarm would block its first publish; `blocked` if an alarm blocks it.
+    pub state: &'static str,
+    /// Bytes read from the client.
+    pub received: u64,
+    /// Bytes written to the client.
+    pub sent: u64,
+    /// Bytes that wait to be written.
+    pub pending: u64,
+    /// The open channels, sorted by number.
+    pub channels: Vec<ChannelReport>,
+}
+
+/// The current state of a channel.
+#[derive(Clone, Debug)]
+pub struct ChannelReport {
+    /// The channel's number.
+    pub number: u16,
+    /// Whether publishes are confirmed.
+    pub confirms: bool,
+    /// Whether the channel is transactional.
+    pub is_transactional: bool,
+    /// The prefetch limit of each new consumer; 0 means none.
+    pub prefetch: u32,
+    /// The prefetch limit of the whole channel; 0 means none.
+    pub channel_prefetch: u32,
+    /// Deliveries that the client has not acknowledged.
+    pub unacked: u64,
+    /// Publishes that wait for their queues.
+    pub unconfirmed: u64,
+    /// Publishes and acknowledgements in the current transaction.
+    pub uncommitted: (u64, u64),
+    /// The channel's counters.
+    pub counters: Tally,
+    /// The consumers, oldest first.
+    pub consumers: Vec<ConsumerReport>,
+}
+
+/// The settings of a consumer.
+#[derive(Clone, Debug)]
+pub struct ConsumerReport {
+    /// The consumer's number, which is unique within the node's process.
+    pub number: u64,
+    /// The consumer's tag.
+    pub tag: String,
+    /// The queue that it consumes from.
+    pub queue: QueueId,
+    /// Whether its deliveries must be acknowledged.
+    pub acks: bool,
+    /// Whether it consumes exclusively.
+    pub exclusive: bool,
+    /// Its prefetch limit; 0 means none.
+    pub prefetch: u32,
+    /// How long a delivery may remain unacknowledged; zero means no limit.
+    pub timeout: Duration,
+    /// Its arguments.
+    pub arguments: FieldTable,
+}

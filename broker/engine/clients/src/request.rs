@@ -1,0 +1,220 @@
+//! A channel for one request of a protocol that has no connections, such as HTTP.
+//!
+//! A request has the same permissions, size limits, message statistics and tracing as a connection. It is not listed as a
+//! connection or channel and does not count against their limits. An alarm fails its publish instead of blocking it.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tokio::time::{Instant, timeout_at};
+use warren_amqp::{FieldTable, ShortStr};
+use warren_broker::alarm::{self, Blocked};
+use warren_broker::operations::{Access, OperationError};
+use warren_replication::message::Message;
+
+use crate::channel::{Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
+use crate::clients::Clients;
+use crate::context::{Answer, Context};
+use crate::error::ChannelError;
+use crate::report::{ConnectionInfo, Protocol, Tuning};
+
+/// The number of a request's only channel.
+const CHANNEL: u16 = 1;
+
+/// A channel whose operations are awaited one at a time. Drop it after an error. Dropping it requeues the messages that
+/// were fetched and not settled.
+pub struct RequestChannel {
+    context: Context,
+    channel: Channel,
+    results: Results,
+    timeout: Duration,
+}
+
+/// The result of a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Published {
+    /// All of the message's queues have confirmed it.
+    Confirmed,
+    /// The message is mandatory and reached no queue, or is a schedule command that matched no delayed message.
+    Returned,
+    /// A queue is full, was deleted, or did not confirm the message in time.
+    Rejected,
+}
+
+/// Why a message was not published.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PublishError {
+    /// The publish was refused or timed out.
+    #[error(transparent)]
+    Channel(#[from] ChannelError),
+    /// A resource alarm is in effect.
+    #[error(transparent)]
+    Blocked(#[from] Blocked),
+}
+
+/// The output of the current operation.
+#[derive(Default)]
+struct Results {
+    fetched: Option<Fetched>,
+    is_returned: bool,
+    is_rejected: bool,
+}
+
+impl Sink for Results {
+    fn reply(&mut self, reply: Reply<'_>) {
+        if let Reply::Fetched(fetched) = reply {
+            self.fetched = fetched;
+        }
+    }
+
+    fn confirm(&mut self, confirm: Confirm) {
+        self.is_rejected |= matches!(confirm, Confirm::Nack { .. });
+    }
+
+    fn return_unroutable(&mut self, _: Message) {
+        self.is_returned = true;
+    }
+
+    // A request has no consumers.
+    fn deliver(&mut self, _: Delivery<'_>) {}
+
+    fn consumer_cancelled(&mut self, _: ShortStr) {}
+}
+
+impl RequestChannel {
+    /// Opens a channel for an authenticated user. `name` stands for the connection in the firehose, and `timeout` limits
+    /// each wait for a queue.
+    #[must_use]
+    pub fn open(
+        clients: Arc<Clients>,
+        protocol: &'static Protocol,
+        name: String,
+        access: Access,
+        timeout: Duration,
+    ) -> Self {
+        let info = Arc::new(ConnectionInfo {
+            id: clients.next_connection_id(),
+            protocol,
+            name,
+            user: access.user.clone(),
+            vhost: access.vhost.clone(),
+            addresses: None,
+            mechanism: String::new(),
+            tls: None,
+            properties: FieldTable::default(),
+            since: SystemTime::now(),
+            tuning: Tuning::default(),
+        });
+        let mut context = Context::new(clients, info, access, None);
+        let channel = Channel::new(&mut context, CHANNEL);
+        Self { context, channel, results: Results::default(), timeout }
+    }
+
+    /// Publishes a message and waits for its confirm.
+    ///
+    /// # Errors
+    /// An alarm is in effect, a queue timed out, or see [`Channel::publish`].
+    pub async fn publish(&mut self, publish: Publish) -> Result<Published, PublishError> {
+        self.check_size(&publish).map_err(ChannelError::from)?;
+        alarm::check(self.context.broker())?;
+        self.channel.enable_confirms()?;
+        let results = self.run(|channel, context, results| channel.publish(context, results, publish)).await?;
+        Ok(match results {
+            Results { is_rejected: true, .. } => Published::Rejected,
+            Results { is_returned: true, .. } => Published::Returned,
+            _ => Published::Confirmed,
+        })
+    }
+
+    /// An oversized message is reported before an alarm, because a retry cannot succeed. No frame size limits the
+    /// properties of a request.
+    fn check_size(&self, publish: &Publish) -> Result<(), OperationError> {
+        let settings = self.context.settings();
+        OperationError::check_size("message", publish.body.len() as u64, settings.max_message_size)?;
+        OperationError::check_size("properties", publish.properties.len() as u64, settings.max_properties_size as u64)
+    }
+
+    /// Fetches the next message of a queue, which stays unacknowledged. Returns `None` if the queue is empty.
+    ///
+    /// # Errors
+    /// The queue timed out or was deleted, or see [`Channel::get`].
+    pub async fn get(&mut self, queue: &str) -> Result<Option<Fetched>, ChannelError> {
+        Ok(self.run(|channel, context, _| channel.get(context, queue, false)).await?.fetched)
+    }
+
+    /// Settles all fetched messages, and waits until that is visible to other clients.
+    ///
+    /// # Errors
+    /// A queue that receives firehose copies timed out.
+    pub async fn settle_all(&mut self, disposition: Disposition) -> Result<(), ChannelError> {
+        let settle = |channel: &mut Channel, context: &mut Context, results: &mut Results| match disposition {
+            Disposition::Requeue => channel.recover(context, results),
+            Disposition::Ack | Disposition::Reject => channel.settle_all(context, results, disposition),
+        };
+        self.run(settle).await.map(drop)
+    }
+
+    /// Removes the ready messages of a queue.
+    ///
+    /// # Errors
+    /// The queue timed out or was deleted, or see [`Channel::purge_queue`].
+    pub async fn purge_queue(&mut self, queue: &str) -> Result<(), ChannelError> {
+        self.run(|channel, context, _| channel.purge_queue(context, queue)).await.map(drop)
+    }
+
+    /// Deletes a queue.
+    ///
+    /// # Errors
+    /// The queue timed out, the catalog is unavailable, or see [`Channel::delete_queue`].
+    pub async fn delete_queue(&mut self, delete: Delete) -> Result<(), ChannelError> {
+        self.run(|channel, context, results| channel.delete_queue(context, results, delete)).await.map(drop)
+    }
+
+    async fn run(
+        &mut self,
+        start: impl FnOnce(&mut Channel, &mut Context, &mut Results) -> Result<(), ChannelError>,
+    ) -> Result<Results, ChannelError> {
+        self.context.refresh();
+        start(&mut self.channel, &mut self.context, &mut self.results)?;
+        self.complete().await?;
+        Ok(std::mem::take(&mut self.results))
+    }
+
+    /// Drives the channel until its operation has completed and all publishes, including firehose copies, are answered.
+    async fn complete(&mut self) -> Result<(), ChannelError> {
+        let Self { context, channel, results, timeout } = self;
+        loop {
+            if context.next_confirming_channel().is_some() {
+                channel.send_confirms(context, results);
+            }
+            context.flush();
+            if !channel.is_waiting() && context.unconfirmed.messages == 0 {
+                context.barrier_deadline = None;
+                return Ok(());
+            }
+            let barrier = context.barrier_deadline;
+            // A proposal has its own timeout, whose error explains more.
+            let answer = match context.proposals.is_empty() {
+                true => timeout_at(barrier.unwrap_or(Instant::now() + *timeout), context.next_answer()).await,
+                false => Ok(context.next_answer().await),
+            };
+            match answer {
+                Ok(Some(Answer::Queues(events))) => {
+                    events.into_iter().try_for_each(|(_, event)| channel.on_event(context, results, event))?;
+                }
+                Ok(Some(Answer::Proposal(result))) => channel.on_proposal(context, results, result)?,
+                Err(_) if barrier.is_some() => {
+                    context.barrier_deadline = None;
+                    channel.poll_barrier(context, results)?;
+                }
+                Ok(None) | Err(_) => return Err(ChannelError::QueueTimeout),
+            }
+        }
+    }
+}
+
+impl Drop for RequestChannel {
+    fn drop(&mut self) {
+        self.channel.release(&mut self.context);
+    }
+}

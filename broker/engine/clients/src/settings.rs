@@ -1,0 +1,69 @@
+//! The limits and timeouts that apply to the clients of every protocol.
+
+use std::time::Duration;
+
+/// The client settings of a node.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The cluster's name.
+    pub cluster_name: String,
+    /// Whether connections begin with a PROXY protocol header.
+    pub proxy_protocol: bool,
+    /// Users that may connect only from this machine.
+    pub loopback_users: Vec<String>,
+    /// The maximum number of open connections.
+    pub max_connections: usize,
+    /// The number of additional sockets for clients in the handshake. It also allows the node to tell a client that
+    /// the connection limit is reached.
+    pub max_handshakes: usize,
+    /// The maximum size of a message body, in bytes.
+    pub max_message_size: u64,
+    /// The maximum size of a message's encoded properties, in bytes. AMQP 0-9-1 delivers them in a single frame.
+    pub max_properties_size: usize,
+    /// A connection is not read while this many bytes of its publishes are unconfirmed.
+    pub publish_budget: usize,
+    /// The same limit in messages.
+    pub publish_budget_messages: usize,
+    /// A connection is not read while this many bytes wait to be written to it.
+    pub output_budget: usize,
+    /// The maximum size of the publishes in one transaction, in bytes.
+    pub transaction_budget: usize,
+    /// The timeout for each of the PROXY protocol header, the TLS handshake and the protocol's handshake.
+    pub handshake_timeout: Duration,
+    /// How long a client may leave a delivery unacknowledged. Zero means no limit.
+    pub consumer_timeout: Duration,
+    /// How long an operation waits for a queue that has no leader.
+    pub queue_timeout: Duration,
+    /// The timeout for each step of closing a connection.
+    pub close_timeout: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            cluster_name: "warren".to_owned(),
+            proxy_protocol: false,
+            loopback_users: vec!["guest".to_owned()],
+            max_connections: 65_536,
+            max_handshakes: 1024,
+            max_message_size: 128 << 20,
+            max_properties_size: 131_052,
+            publish_budget: 16 << 20,
+            publish_budget_messages: 100_000,
+            output_budget: 4 << 20,
+            transaction_budget: 256 << 20,
+            handshake_timeout: Duration::from_secs(10),
+            consumer_timeout: Duration::from_secs(30 * 60),
+            queue_timeout: Duration::from_secs(30),
+            close_timeout: Duration::from_secs(10),
+        }
+    }
+}
+
+impl Settings {
+    /// The maximum number of client sockets.
+    #[must_use]
+    pub fn max_sockets(&self) -> usize {
+        self.max_connections.saturating_add(self.max_handshakes)
+    }
+}
