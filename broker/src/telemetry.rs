@@ -102,6 +102,8 @@ const MOVED: &[(&str, &str)] = &[
     ("warren::shard", "warren_broker::shard"),
     ("warren::tls", "warren_tls"),
     ("warren::transfer", "warren_broker::transfer"),
+    ("warren_amqp_server", "warren_clients"),
+    ("warren_amqp_server::connection", "warren_clients::handshake"),
     ("warren_management", "warren_backup"),
     ("warren_management", "warren_http"),
     ("warren_management", "warren_http::handlers"),

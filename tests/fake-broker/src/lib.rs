@@ -67,6 +67,7 @@ struct FakeQueue {
     held: BTreeMap<u64, (ConsumerKey, Message)>,
     consumers: VecDeque<ConsumerSpec>,
     refuses: bool,
+    misses: bool,
 }
 
 impl FakeBroker {
@@ -151,6 +152,12 @@ impl FakeBroker {
         self.queues.lock().queues.get_mut(&id).unwrap().refuses = true;
     }
 
+    /// Makes a queue answer all publishes like schedule commands that match no message.
+    pub fn miss(&self, name: &str) {
+        let id = self.queue(name);
+        self.queues.lock().queues.get_mut(&id).unwrap().misses = true;
+    }
+
     /// Holds back publishes, counts and barriers, or releases them.
     pub fn stall(&self, is_stalled: bool) {
         let mut queues = self.queues.lock();
@@ -226,12 +233,16 @@ impl Queues {
         match request {
             Local::Publish { session, messages } => {
                 let ranges: Vec<(u64, u64)> = messages.iter().map(|(sequence, _)| (*sequence, *sequence)).collect();
-                let refuses = queue.refuses;
-                for (_, message) in messages.into_iter().filter(|_| !refuses) {
+                let (refuses, misses) = (queue.refuses, queue.misses);
+                for (_, message) in messages.into_iter().filter(|_| !refuses && !misses) {
                     queue.ready.insert(queue.next, (message, false));
                     queue.next += 1;
                 }
-                let event = if refuses { ToChannel::Refused(id, ranges) } else { ToChannel::Confirmed(id, ranges) };
+                let event = match (refuses, misses) {
+                    (true, _) => ToChannel::Refused(id, ranges),
+                    (_, true) => ToChannel::Missed(id, ranges),
+                    _ => ToChannel::Confirmed(id, ranges),
+                };
                 self.tell_channel(session.connection, session.channel, event);
             }
             Local::ChannelClosed { session } => {

@@ -72,6 +72,10 @@ mod tests {
         written.report(20, &mut batch);
         assert!(batch.is_empty());
         written.report(24, &mut batch);
-        assert_eq!(batch.take(), [(queue, Local::Written(key(1), 2)), (queue, Local::Written(key(2), 1))]);
+        let reports = batch.take();
+        let [(_, Local::Written(first, 2)), (_, Local::Written(second, 1))] = &reports[..] else {
+            unreachable!("{reports:?}")
+        };
+        assert_eq!((first.number, second.number), (1, 2));
     }
 }

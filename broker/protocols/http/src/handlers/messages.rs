@@ -233,7 +233,7 @@ fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
 }
 
 /// A message's properties by their names; an empty list if there are none, as in RabbitMQ.
-fn said(properties: &Bytes) -> Value {
+fn properties_json(properties: &Bytes) -> Value {
     let Ok(parsed) = Properties::parse(properties) else { return json!([]) };
     let fields = parsed.to_builder();
     let mut map = Map::new();
