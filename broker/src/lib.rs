@@ -5,5 +5,4 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub mod cli;
 pub mod doctor;
-pub mod migrate;
 pub mod telemetry;

@@ -113,6 +113,7 @@ const MOVED: &[(&str, &str)] = &[
     ("warren_management::backup::saving", "warren_backup::save"),
     ("warren_management::policy", "warren_policy_file"),
     ("warren_management::standby", "warren_standby"),
+    ("warren_trust::strangers", "warren_trust::failures"),
 ];
 
 fn filter(config: &LogConfig) -> Targets {

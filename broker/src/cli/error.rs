@@ -50,7 +50,7 @@ pub enum CliError {
     Backup(#[from] BackupError),
     /// A migration cannot go on.
     #[error(transparent)]
-    Migrate(#[from] crate::migrate::MigrateError),
+    Migrate(#[from] warren_migrate::MigrateError),
     /// The arguments do not fit together, or are not what was expected.
     #[error("{0}")]
     Usage(String),

@@ -13,12 +13,14 @@ use tokio_util::sync::CancellationToken;
 use warren_amqp::uri::Uri;
 use warren_http_client as client;
 use warren_http_client::model::ClusterView;
+use warren_migrate::{
+    self as migrate, Definitions, Import, Journal, Move, Problems, Progress, QueueCount, Task, Verdict,
+};
 use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
 use super::definitions::say_notes;
 use super::{CliError, output};
-use crate::migrate::{self, Definitions, Import, Journal, Move, Problems, Progress, QueueCount, Task, Verdict};
 
 /// Takes everything of a RabbitMQ over: virtual hosts, users, permissions,
 /// parameters, exchanges, queues, bindings, and the messages in the queues. It can
@@ -54,16 +56,17 @@ pub(super) struct Args {
     target: Target,
 }
 
-/// How often the progress is shown.
-const GLANCE: Duration = Duration::from_millis(200);
+/// How often the progress is without_credentials.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the journal records how far streams have been copied.
-const REMEMBER: Duration = Duration::from_secs(1);
+const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     let (all, from) = source(args)?;
-    let definitions: Definitions = serde_json::from_value(all.clone())
-        .map_err(|error| CliError::Usage(format!("{}: not a RabbitMQ definitions file: {error}", shown(&args.from))))?;
+    let definitions: Definitions = serde_json::from_value(all.clone()).map_err(|error| {
+        CliError::Usage(format!("{}: not a RabbitMQ definitions file: {error}", without_credentials(&args.from)))
+    })?;
     let to = target(args, &client)?;
     let runtime = Runtime::new().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
     let mut problems = Problems::default();
@@ -78,23 +81,23 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         plural(definitions.bindings.len(), "binding")
     ))?;
     let import = Import { client: &client, administrator: &args.target.username, definitions: &all };
-    let mut notes = import.make(&mut problems)?;
-    notes.extend(import.set(&mut problems)?);
+    let mut notes = import.create_objects(&mut problems)?;
+    notes.extend(import.set_parameters(&mut problems)?);
     say_notes(&notes)?;
     policies(args, &definitions, &mut problems)?;
-    tell(&problems)?;
+    print_problems(&problems)?;
     output::say("definitions are imported")?;
     let ended = match from.filter(|_| !args.no_messages) {
         Some(from) => messages(args, &runtime, &definitions, from, to)?,
         None => ExitCode::SUCCESS,
     };
     let mut problems = Problems::default();
-    import.limit(&mut problems)?;
-    tell(&problems)?;
+    import.set_limits(&mut problems)?;
+    print_problems(&problems)?;
     Ok(ended)
 }
 
-fn tell(problems: &Problems) -> Result<(), CliError> {
+fn print_problems(problems: &Problems) -> Result<(), CliError> {
     problems.all().iter().try_for_each(|problem| output::say(&format!("not migrated: {problem}")))
 }
 
@@ -107,7 +110,8 @@ fn source(args: &Args) -> Result<(Value, Option<Uri>), CliError> {
             .map_err(|error| CliError::Usage(format!("{}: invalid JSON: {error}", path.display())))?;
         return Ok((definitions, args.from_amqp.clone()));
     }
-    let wrong = || CliError::Usage(format!("{}: expected http://user:password@host:port", shown(&args.from)));
+    let wrong =
+        || CliError::Usage(format!("{}: expected http://user:password@host:port", without_credentials(&args.from)));
     let (scheme, rest) = args.from.split_once("://").ok_or_else(wrong)?;
     if !["http", "https"].contains(&scheme) {
         return Err(wrong());
@@ -127,7 +131,7 @@ fn source(args: &Args) -> Result<(Value, Option<Uri>), CliError> {
 }
 
 /// An address without user and password.
-fn shown(from: &str) -> String {
+fn without_credentials(from: &str) -> String {
     match (from.split_once("://"), from.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
         _ => from.to_owned(),
@@ -196,9 +200,9 @@ fn messages(
     let whole = runtime.block_on(async {
         let moving = job.run(tasks, &progress, &stop);
         tokio::pin!(moving);
-        let mut ticks = tokio::time::interval(GLANCE);
+        let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
         let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-        let mut remember = tokio::time::interval(REMEMBER);
+        let mut remember = tokio::time::interval(JOURNAL_INTERVAL);
         let mut stopping = false;
         loop {
             tokio::select! {
@@ -209,7 +213,7 @@ fn messages(
                 }
                 // If the process is killed, messages copied since the last time are copied again.
                 _ = remember.tick(), if !streams.is_empty() => {
-                    progress.note(&mut journal);
+                    progress.record(&mut journal);
                     journal.save()?;
                 }
                 _ = &mut interrupted, if !stopping => {
@@ -220,7 +224,7 @@ fn messages(
         }
     })?;
     bar.finish_and_clear();
-    progress.note(&mut journal);
+    progress.record(&mut journal);
     journal.save()?;
     output::say(&format!(
         "moved {} from {} in this run",
@@ -241,12 +245,12 @@ fn messages(
         plural(verdict.expected, "message"),
         verdict.arrived,
         verdict.left,
-        verdict.more
+        verdict.extra
     ))?;
     for ((vhost, name), missing) in &verdict.short {
         output::say(&format!("queue '{name}' in vhost '{vhost}': {missing} fewer than expected"))?;
     }
-    Ok(if verdict.is_good() && failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if verdict.is_complete() && failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn bar(length: u64, what: &'static str) -> ProgressBar {

@@ -1,5 +1,5 @@
 //! `warren migrate`: moves everything from a running RabbitMQ to a Warren cluster, messages
-//! included. It can be interrupted at any point, and goes on when it is run again.
+//! included. It can be interrupted at any point, and resumes when it is run again.
 //!
 //! - `definitions.rs`: what RabbitMQ exports; `import.rs`: imports it into the cluster;
 //!   `policies.rs`: writes its policies to a policy file
@@ -22,7 +22,7 @@ pub use journal::{Copied, Journal, QueueCount};
 pub use messages::{Move, Progress, Task, Verdict, lengths};
 pub use policies::policy_file;
 
-/// Definitions that could not be taken over, in sentences.
+/// Definitions that could not be migrated, each with the reason.
 #[derive(Debug, Default)]
 pub struct Problems(Vec<String>);
 
@@ -39,16 +39,21 @@ impl Problems {
     }
 }
 
-/// Why a migration cannot go on.
+/// Why a migration failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
     /// An AMQP connection failed.
     #[error(transparent)]
     Amqp(#[from] warren_amqp_client::ClientError),
-    /// A request to either side's management API failed.
-    #[error("{0}")]
-    Http(String),
-    /// A file could not be read or written.
-    #[error("{0}")]
-    File(String),
+    /// A request to the cluster's HTTP API failed.
+    #[error(transparent)]
+    Http(#[from] warren_http_client::ClientError),
+    /// The journal cannot be read or written, or belongs to another migration.
+    #[error("{}: {reason}", path.display())]
+    Journal {
+        /// The journal's file.
+        path: std::path::PathBuf,
+        /// The cause.
+        reason: String,
+    },
 }

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_are_taken_as_they_are_and_what_is_not_understood_is_told() {
+    fn valid_policies_are_kept_and_invalid_ones_are_reported() {
         let policy = |name: &str, definition: Value| {
             json!({"vhost": "/", "name": name, "pattern": "^a\\.\"", "apply-to": "queues", "priority": 3,
                 "definition": definition})

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 use warren_http_client::model::{Imported, Remark, UserRow};
+use warren_http_client::{Client, ClientError, encode};
 
 use super::{MigrateError, Problems};
-use crate::cli::client::{Client, ClientError, encode};
 
 /// The component of RabbitMQ's parameters that holds limits of virtual hosts.
 const VHOST_LIMITS: &str = "vhost-limits";
@@ -26,13 +26,13 @@ impl Import<'_> {
         self.definitions[kind].as_array().cloned().unwrap_or_default()
     }
 
-    /// Creates virtual hosts, users with their permissions, exchanges, queues and bindings. What
-    /// exists already stays as it is. Returns remarks on what means something else here.
+    /// Creates virtual hosts, users with their permissions, exchanges, queues and bindings. Existing
+    /// objects stay unchanged. Returns remarks on definitions that have another meaning in Warren.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn make(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
-        let known: Vec<UserRow> = self.client.get("/api/users", &[]).map_err(http)?;
+    pub fn create_objects(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+        let known: Vec<UserRow> = self.client.get("/api/users", &[])?;
         let mut users = self.rows("users");
         // Existing users stay as they are, above all the one that runs the migration.
         users.retain(|user| !known.iter().any(|known| user["name"] == known.name.as_str()));
@@ -51,12 +51,12 @@ impl Import<'_> {
         self.import(&first, problems)
     }
 
-    /// Sets parameters, operator policies and topic permissions. These may take effect at once, so
+    /// Sets parameters, operator policies and topic permissions. These may take effect immediately, so
     /// exchanges and queues must exist before.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn set(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+    pub fn set_parameters(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
         let mut parameters = self.rows("parameters");
         parameters.retain(|parameter| parameter["component"] != VHOST_LIMITS);
         let [topics, globals] = ["topic_permissions", "global_parameters"].map(|it| self.rows(it));
@@ -68,7 +68,7 @@ impl Import<'_> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn limit(&self, problems: &mut Problems) -> Result<(), MigrateError> {
+    pub fn set_limits(&self, problems: &mut Problems) -> Result<(), MigrateError> {
         let mut parameters = self.rows("parameters");
         parameters.retain(|parameter| parameter["component"] == VHOST_LIMITS);
         self.import(&json!({ "parameters": parameters }), problems)?;
@@ -79,28 +79,24 @@ impl Import<'_> {
             }
             match self.client.put::<()>(&format!("/api/user-limits/{}", encode(name)), limits) {
                 Err(ClientError::Refused { reason, .. }) => problems.add(format!("limits of user '{name}': {reason}")),
-                done => done.map_err(http)?,
+                done => done?,
             }
         }
         Ok(())
     }
 
     /// Imports all valid definitions, and adds each mistake to `problems`.
-    fn import(&self, some: &Value, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
-        let mut told: Imported = self.client.post("/api/definitions?skip_mistakes=true", some).map_err(http)?;
-        // Paths have indexes into this request, which the user does not see; names say more.
+    fn import(&self, definitions: &Value, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+        let mut result: Imported = self.client.post("/api/definitions?skip_mistakes=true", definitions)?;
+        // Paths have indexes into this request, which the user does not see; names are clearer.
         let named = |remark: &mut Remark| {
             let pointer = format!("/{}/name", remark.path.replace('[', "/").replace(']', ""));
-            if let Some(name) = some.pointer(&pointer).and_then(Value::as_str) {
+            if let Some(name) = definitions.pointer(&pointer).and_then(Value::as_str) {
                 remark.path = format!("{} '{name}'", remark.path.split('[').next().unwrap_or_default());
             }
         };
-        told.mistakes.iter_mut().chain(&mut told.notes).for_each(named);
-        told.mistakes.iter().for_each(|mistake| problems.add(format!("{}: {}", mistake.path, mistake.says)));
-        Ok(told.notes)
+        result.mistakes.iter_mut().chain(&mut result.notes).for_each(named);
+        result.mistakes.iter().for_each(|mistake| problems.add(format!("{}: {}", mistake.path, mistake.says)));
+        Ok(result.notes)
     }
-}
-
-fn http(error: ClientError) -> MigrateError {
-    MigrateError::Http(error.to_string())
 }

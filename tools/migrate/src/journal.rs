@@ -30,7 +30,7 @@ struct Memory {
 /// How far a stream has been copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copied {
-    /// The offset to go on at; `None` before the first message.
+    /// The offset to resume at; `None` before the first message.
     pub next: Option<u64>,
     /// Messages copied.
     pub messages: u64,
@@ -53,7 +53,8 @@ impl Journal {
     /// # Errors
     /// The file cannot be read, or belongs to a migration between other brokers.
     pub fn open(path: &Path, from: &str, to: &str) -> Result<Self, MigrateError> {
-        let failed = |error: &dyn std::fmt::Display| MigrateError::File(format!("{}: {error}", path.display()));
+        let failed =
+            |error: &dyn std::fmt::Display| MigrateError::Journal { path: path.to_owned(), reason: error.to_string() };
         let memory = match std::fs::read(path) {
             Ok(bytes) => serde_json::from_slice::<Memory>(&bytes).map_err(|error| failed(&error))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -102,7 +103,10 @@ impl Journal {
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self) -> Result<(), MigrateError> {
-        let failed = |error: &dyn std::fmt::Display| MigrateError::File(format!("{}: {error}", self.path.display()));
+        let failed = |error: &dyn std::fmt::Display| MigrateError::Journal {
+            path: self.path.clone(),
+            reason: error.to_string(),
+        };
         let bytes = serde_json::to_vec_pretty(&self.memory).map_err(|error| failed(&error))?;
         let beside = self.path.with_extension("new");
         let write = || {
@@ -123,8 +127,8 @@ mod tests {
 
     #[test]
     fn the_first_count_of_a_queue_is_kept_across_runs() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("journal.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("journal.json");
         let mut journal = Journal::open(&path, "a", "b").unwrap();
         assert!(!journal.is_resumed());
         journal.note("/", "q", QueueCount { expected: 7, before: 1 });

@@ -91,7 +91,7 @@ impl Progress {
     }
 
     /// Records in the journal how far streams have been copied.
-    pub fn note(&self, journal: &mut Journal) {
+    pub fn record(&self, journal: &mut Journal) {
         let (running, streams) = (self.running.lock(), self.streams.lock());
         for (name, before) in &*streams {
             let copied = running.get(name).map_or(*before, |state| before.and(state));
@@ -140,7 +140,7 @@ impl Move {
             jobs.spawn(async move {
                 loop {
                     let Some(task) = tasks.lock().next() else { return true };
-                    if this.carry_out(task, &progress, &stop).await == Ended::Stopped {
+                    if this.move_queue(task, &progress, &stop).await == Ended::Stopped {
                         return false;
                     }
                 }
@@ -153,7 +153,7 @@ impl Move {
         all
     }
 
-    async fn carry_out(&self, task: Task, progress: &Progress, stop: &CancellationToken) -> Ended {
+    async fn move_queue(&self, task: Task, progress: &Progress, stop: &CancellationToken) -> Ended {
         let (vhost, queue) = &task.name;
         let at = |uri: &Uri| Uri { vhost: vhost.clone(), ..uri.clone() };
         let mut plan = LinkPlan::emptying(at(&self.from), at(&self.to), queue, self.prefetch, RECONNECT);
@@ -196,7 +196,7 @@ pub struct Verdict {
     /// Queues that lack messages, and how many.
     pub short: Vec<(Name, u64)>,
     /// Surplus messages: duplicates after an interruption, or messages published meanwhile.
-    pub more: u64,
+    pub extra: u64,
 }
 
 impl Verdict {
@@ -217,7 +217,7 @@ impl Verdict {
             verdict.expected += expected;
             verdict.arrived += arrived;
             verdict.left += left;
-            verdict.more += (arrived + left).saturating_sub(expected);
+            verdict.extra += (arrived + left).saturating_sub(expected);
             if arrived + left < expected {
                 verdict.short.push((name.clone(), expected - arrived - left));
             }
@@ -227,7 +227,7 @@ impl Verdict {
 
     /// Whether no message is missing or left in the source.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.left == 0 && self.short.is_empty()
     }
 }
@@ -239,9 +239,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_counts_each_queue_by_itself() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut journal = Journal::open(&folder.path().join("j"), "a", "b").unwrap();
+    fn each_queue_is_compared_separately() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal::open(&directory.path().join("j"), "a", "b").unwrap();
         let name = |name: &str| ("/".to_owned(), name.to_owned());
         let names = [name("whole"), name("short"), name("twice"), name("left")];
         for (_, queue) in &names {
@@ -250,15 +250,15 @@ mod tests {
         let target = names.iter().cloned().zip([12, 11, 13, 8]).collect();
         let source = names.iter().cloned().zip([0, 0, 0, 4]).collect();
         let verdict = Verdict::of(&journal, &names, &source, &target);
-        assert_eq!((verdict.expected, verdict.arrived, verdict.left, verdict.more), (40, 36, 4, 1));
+        assert_eq!((verdict.expected, verdict.arrived, verdict.left, verdict.extra), (40, 36, 4, 1));
         assert_eq!(verdict.short, [(name("short"), 1)]);
-        assert!(!verdict.is_good());
+        assert!(!verdict.is_complete());
     }
 
     #[test]
-    fn a_stream_is_there_when_it_was_copied_though_it_stays_in_the_source() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut journal = Journal::open(&folder.path().join("j"), "a", "b").unwrap();
+    fn a_copied_stream_is_complete_although_it_stays_in_the_source() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal::open(&directory.path().join("j"), "a", "b").unwrap();
         let name = ("/".to_owned(), "s".to_owned());
         let counts = |count| BTreeMap::from([(name.clone(), count)]);
         // The source's count lags behind: it says nine, but there are ten messages.
@@ -266,7 +266,7 @@ mod tests {
         for (messages, whole, arrived, good) in [(10, true, 10, true), (4, false, 4, false), (10, true, 9, false)] {
             journal.reached("/", "s", Copied { next: Some(messages), messages, whole });
             let verdict = Verdict::of(&journal, std::slice::from_ref(&name), &counts(9), &counts(arrived));
-            assert_eq!(verdict.is_good(), good, "{verdict:?}");
+            assert_eq!(verdict.is_complete(), good, "{verdict:?}");
         }
     }
 }
