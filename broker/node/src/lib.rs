@@ -251,7 +251,12 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
     tasks.spawn(warren_broker::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
     tasks.spawn(log::tell(log, events, config.node.name.clone()));
-    first_start::ensure(&node).await?;
+    tokio::select! {
+        // A node that has nothing to create proceeds to the orderly shutdown below.
+        biased;
+        created = first_start::ensure(&node) => created?,
+        () = &mut stop => return Ok(()),
+    }
     let data = config.node.data.clone();
     let (lag, lagging) = watch::channel(None);
     tasks.spawn(lag::watch(membership.clone(), shards.clone(), lag));
