@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use warren_amqp_client::{Client, ClientError, Manner, Uri};
+use warren_amqp_client::{Client, ClientError, ConnectOptions, Uri};
 
 use crate::backoff::Backoff;
 
@@ -33,9 +33,13 @@ impl Nodes {
     /// different nodes.
     pub(crate) async fn connect(&self, number: usize) -> Result<Client, ClientError> {
         let place = self.next(number);
-        let manner =
-            Manner { product: "warren-client", name: self.name.clone(), heartbeat: HEARTBEAT, patience: PATIENCE };
-        let connected = Client::connect(&self.uris[place], &manner).await;
+        let connect_options = ConnectOptions {
+            product: "warren-client",
+            name: self.name.clone(),
+            heartbeat: HEARTBEAT,
+            timeout: PATIENCE,
+        };
+        let connected = Client::connect(&self.uris[place], &connect_options).await;
         self.failed.lock()[place] = connected.is_err().then(Instant::now);
         connected
     }

@@ -34,7 +34,7 @@ pub struct MembershipConfig {
     pub http_address: String,
     /// The version of the product that runs on this node.
     pub version: String,
-    /// Whom this node takes for a node of its cluster.
+    /// Decides which peers this node accepts.
     pub trust: Trust,
     /// Intervals and timeouts.
     pub timing: Timing,

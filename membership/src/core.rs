@@ -28,7 +28,7 @@ pub(crate) struct Core {
     pub(crate) config: MembershipConfig,
     /// This process.
     pub(crate) process: Process,
-    /// Distinguishes this process from one that runs with a copy of its data folder.
+    /// Distinguishes this process from one that runs with a copy of its data directory.
     pub(crate) nonce: u64,
     /// The address at which other nodes reach this node's gossip and catalog.
     pub(crate) address: SocketAddr,
@@ -40,9 +40,9 @@ pub(crate) struct Core {
     pub(crate) leases: Leases,
     /// When this node's lease ends; `Moment(0)` if it has none.
     pub(crate) lease: watch::Sender<Moment>,
-    /// Becomes true when the lease is given up for good.
+    /// Becomes true when the lease is given up permanently.
     pub(crate) leaseless: watch::Sender<bool>,
-    /// Becomes true when the process is told to stop.
+    /// Becomes true when the process is asked to stop.
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) writes: mpsc::Sender<Write>,
@@ -142,7 +142,7 @@ impl Core {
         metrics.state.is_leader().then_some(metrics.vote.leader_id.term)
     }
 
-    /// Whether this process was told to stop.
+    /// Whether this process was asked to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
     }

@@ -38,7 +38,7 @@ pub(crate) struct Promise {
 
 impl Promise {
     /// Promises to a process, unless another one holds the promise. Of two nodes that ask each other at the
-    /// same time, the one with the lower id goes on.
+    /// same time, the one with the lower id continues.
     fn give(&mut self, to: Process, own: Process) -> Result<(), Process> {
         if let Some((holder, since)) = self.to.filter(|(holder, _)| *holder != to) {
             let yields = holder == own && to < own;
@@ -166,7 +166,7 @@ fn is_own(core: &Core, place: &SocketAddr) -> bool {
     *place == core.address || (!place.ip().is_loopback() && UdpSocket::bind((place.ip(), 0)).is_ok())
 }
 
-/// Describes a node that has the same name but another data folder. One that was killed a moment
+/// Describes a node that has the same name but another data directory. One that was killed a moment
 /// ago does not count.
 fn twin(core: &Core, roster: &Roster) -> Option<String> {
     let other = |seen: &&Seen| {

@@ -45,7 +45,7 @@ const MEMORY: Duration = Duration::from_secs(4 * 60);
 const ALARMS_TOLD: usize = 8;
 const LONGEST: usize = 500;
 
-/// What a process says of itself.
+/// What a process announces about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) name: String,
@@ -60,7 +60,7 @@ pub(crate) struct Record {
     pub(crate) peer: SocketAddr,
     pub(crate) amqp: String,
     pub(crate) http: String,
-    /// The cluster that its data folder belongs to, if any yet.
+    /// The cluster that its data directory belongs to, if any yet.
     pub(crate) cluster: Option<u64>,
     /// It is stopping on purpose, and no longer counts as alive.
     pub(crate) leaving: bool,
@@ -170,7 +170,7 @@ impl Gossip {
         self.roster.clone()
     }
 
-    /// Waits until gossip ends by itself, and returns the reason.
+    /// Waits until gossip ends, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
         match self.handle.termination_watcher().await {
             Ok(()) => "no reason given".to_owned(),
@@ -178,7 +178,7 @@ impl Gossip {
         }
     }
 
-    /// Changes what this process says of itself.
+    /// Changes what this process announces about itself.
     pub(crate) async fn amend(&self, change: impl FnOnce(&mut Record)) {
         let record = {
             let mut own = self.own.lock();

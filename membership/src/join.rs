@@ -57,7 +57,7 @@ pub(crate) async fn join(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Res
     Ok(())
 }
 
-/// Listens to gossip for a moment, so that a data folder that already belongs to a cluster does not
+/// Listens to gossip for a moment, so that a data directory that already belongs to a cluster does not
 /// start among nodes of another one.
 async fn look_around(core: &Core) -> Result<(), MembershipError> {
     if let Some(mut roster) = core.gossip().map(crate::gossip::Gossip::roster) {
@@ -169,7 +169,7 @@ async fn ask_to_join(core: &Core, other: &Seen) -> Result<Result<ClusterId, Deni
     }
 }
 
-/// Stores in the data folder which cluster it belongs to, and only then tells others.
+/// Stores in the data directory which cluster it belongs to, and only then tells others.
 pub(crate) async fn belong(core: &Arc<Core>, cluster: ClusterId) -> Result<(), MembershipError> {
     let database = core.database.clone();
     let stored = tokio::task::spawn_blocking(move || database.set_cluster(cluster)).await;
@@ -253,8 +253,8 @@ fn first_version(core: &Core) -> Option<u32> {
     Some(readable).filter(|readable| alone && *readable > 0)
 }
 
-/// Fails if all other nodes in gossip belong to another cluster than this data folder: then the
-/// folder is in the wrong place.
+/// Fails if all other nodes in gossip belong to another cluster than this data directory: then the
+/// directory is in the wrong place.
 fn is_anybody_ours(core: &Core) -> Result<(), MembershipError> {
     let (Some(own), Some(gossip)) = (core.peers.cluster(), core.gossip()) else { return Ok(()) };
     let roster = gossip.roster().borrow().clone();

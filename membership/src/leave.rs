@@ -69,7 +69,7 @@ pub(crate) async fn depart(core: &Core) {
 }
 
 /// Hands over what is left and tells the other nodes that this one ends. If the lease was given up
-/// before, the shards have seen that by now. Then the leader is told, so that no change of the
+/// before, the shards have seen that by now. Then the leader is notified, so that no change of the
 /// catalog waits for this node (§6.7).
 pub(crate) async fn farewell(core: &Core) {
     core.stopping.send_replace(true);

@@ -10,7 +10,7 @@
 //! * `raft_leader.rs`: what the Raft leader does for the other nodes; `service.rs` and `peers.rs`
 //!   carry it over the network.
 //! * `probe.rs`: queries a node from outside the cluster.
-//! * `recover.rs`: recovery of a cluster that has lost its majority for good.
+//! * `recover.rs`: recovery of a cluster that has lost its majority permanently.
 //! * `propose.rs`: how commands reach the leader, in batches.
 //!
 //! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog),
@@ -72,7 +72,7 @@ pub use crate::recover::{Recovery, recovery};
 pub use crate::usage::Usage;
 pub use crate::view::{NodeView, RaftRole};
 
-/// Is told about changes of the catalog. Called in log order, from one task, under a read lock of
+/// Is notified of changes of the catalog. Called in log order, from one task, under a read lock of
 /// the state: use the `state` given, not [`Membership::state`], return quickly, and never wait.
 pub trait Observer: Send + Sync {
     /// The whole state was replaced: at the start, or by a snapshot.
@@ -82,7 +82,7 @@ pub trait Observer: Send + Sync {
     fn applied(&self, state: &State, changes: &[Change]);
 }
 
-/// Why a node could not join its cluster. None of these errors goes away by itself.
+/// Why a node could not join its cluster. None of these errors goes away without intervention.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
     /// The address cannot be listened on.
@@ -96,10 +96,10 @@ pub enum MembershipError {
     /// Gossip did not start.
     #[error("gossip did not start: {0:#}")]
     Gossip(anyhow::Error),
-    /// The data folder belongs to another cluster.
+    /// The data directory belongs to another cluster.
     #[error("this data directory belongs to cluster {own}, the cluster at {at} is {theirs}")]
     OtherCluster {
-        /// The cluster that the data folder belongs to.
+        /// The cluster that the data directory belongs to.
         own: ClusterId,
         /// The cluster that the other nodes belong to.
         theirs: ClusterId,
@@ -117,7 +117,7 @@ pub enum MembershipError {
     /// The cluster does not admit this node.
     #[error("the cluster rejected this node: {0}")]
     Refused(String),
-    /// The data folder was older than what this node had vouched for, so the node has given it the identity
+    /// The data directory was older than what this node had vouched for, so the node has given it the identity
     /// of a new disk (§5.5). Start the process again.
     #[error("the data directory was rolled back: the node restarts as if its disk were new")]
     BegunAnew,
@@ -136,7 +136,7 @@ pub enum MembershipError {
 const LAST_WRITE: Duration = Duration::from_secs(5);
 
 /// A node's membership. Clones share it. Dropping the last one ends it like a crash: the other
-/// nodes are not told.
+/// nodes are not notified.
 #[derive(Clone)]
 pub struct Membership {
     inner: Arc<Inner>,
@@ -383,7 +383,7 @@ impl Membership {
         view::usage_elsewhere(&self.inner.core)
     }
 
-    /// Removes a stopped node from the cluster for good.
+    /// Removes a stopped node from the cluster permanently.
     ///
     /// # Errors
     /// If the node is alive or unknown; if it has the last copy of a queue and `force` is not set; or if no
@@ -418,7 +418,7 @@ impl Membership {
         let _ = self.inner.handle.spawn(async move { leave::depart(&core).await }).await;
     }
 
-    /// Gives up this node's lease for good: [`Membership::lease`] is `Moment(0)` from then on. Call
+    /// Gives up this node's lease permanently: [`Membership::lease`] is `Moment(0)` from then on. Call
     /// [`Membership::shutdown`] once the shards have seen that too.
     pub fn give_up_lease(&self) {
         lease::keeper::give_up(&self.inner.core);

@@ -183,7 +183,7 @@ impl Drop for Hearing<'_> {
 }
 
 /// Streams to a process were reset. Checks whether it still answers. If not, it counts as dead
-/// here, and the Raft leader is told.
+/// here, and the Raft leader is notified.
 pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     let liveness = &core.liveness;
     if suspect == liveness.me || !liveness.live.borrow().contains(&suspect) {

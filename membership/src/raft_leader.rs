@@ -198,7 +198,7 @@ impl Core {
         Ok(cluster)
     }
 
-    /// Removes a node from the cluster for good: from the catalog, then from Raft.
+    /// Removes a node from the cluster permanently: from the catalog, then from Raft.
     pub(crate) async fn expel(&self, node: NodeId, force: bool) -> Result<Outcomes, Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;

@@ -1,4 +1,4 @@
-//! Recovery of a cluster that has lost its majority for good: turns the data folder of one stopped
+//! Recovery of a cluster that has lost its majority permanently: turns the data directory of one stopped
 //! node into a cluster of its own.
 
 #![allow(clippy::result_large_err)] // openraft's errors
@@ -33,7 +33,7 @@ pub struct Recovery {
 /// Works out what a stopped node would continue with on its own. Changes nothing.
 ///
 /// # Errors
-/// If the folder belongs to no cluster, or cannot be read.
+/// If the directory belongs to no cluster, or cannot be read.
 pub fn recovery(database: Arc<Database>) -> Result<Recovery, MembershipError> {
     if database.cluster()?.is_none() {
         return Err(MembershipError::Catalog(
@@ -55,7 +55,7 @@ impl Recovery {
     /// `address` is this node's membership address.
     ///
     /// # Errors
-    /// If the folder has no log of the catalog, or cannot be written.
+    /// If the directory has no log of the catalog, or cannot be written.
     pub fn carry_out(self, address: &str) -> Result<(), MembershipError> {
         let Self { database, state, cluster, last, .. } = self;
         let failed = |error: StorageError| MembershipError::Catalog(error.to_string());

@@ -1,4 +1,4 @@
-//! Detects that this node's disk is older than what the node has vouched for (§5.5): its folder was
+//! Detects that this node's disk is older than what the node has vouched for (§5.5): its directory was
 //! restored from a copy, or its write-ahead log has lost more than the last write. Every node
 //! gossips up to where its store is on disk. The others remember this of dead nodes too, and across
 //! restarts of their own. So a process that starts asks them before it takes part in anything, even
@@ -86,7 +86,7 @@ async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Watermarks
     core.waiting.end();
 }
 
-/// Turns the folder into that of a new disk, once the other nodes have a majority without this one.
+/// Turns the directory into that of a new disk, once the other nodes have a majority without this one.
 pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Result<(), MembershipError> {
     if let Some(raft) = core.raft() {
         // Raft runs already if only the catalog knew that the disk is too old. This node must not vote any

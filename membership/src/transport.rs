@@ -75,7 +75,7 @@ impl Wire {
         for (to, datagram) in datagrams {
             match self.wire.send_to(&datagram, to).await {
                 Ok(octets) => sent += octets,
-                // Gossip goes on with the next round, and with other nodes.
+                // Gossip continues with the next round, and with other nodes.
                 Err(error) => tracing::debug!(%to, %error, "cannot send a datagram"),
             }
         }

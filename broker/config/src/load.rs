@@ -74,7 +74,7 @@ pub fn load(
     })
 }
 
-/// Makes the paths in a file relative to the file's folder. Other paths are relative to the
+/// Makes the paths in a file relative to the file's directory. Other paths are relative to the
 /// working directory.
 fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
     let folder = file.parent().unwrap_or(Path::new(""));

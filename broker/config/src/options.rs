@@ -180,7 +180,7 @@ pub struct HttpConfig {
     pub metrics_listen: Option<SocketAddr>,
     /// Whether `/metrics` at `listen` needs no login. Otherwise it needs the tag `monitoring`.
     pub public_metrics: bool,
-    /// The folder of a test cluster on this machine whose nodes may be hurt from the management page.
+    /// The directory of a test cluster on this machine whose nodes may be hurt from the management page.
     pub drills: Option<PathBuf>,
     /// The node's certificate for HTTPS and the intermediate ones up to its authority, as PEM.
     pub certificate: Option<PathBuf>,
@@ -190,7 +190,7 @@ pub struct HttpConfig {
     pub admit_without_tls: bool,
     /// Addresses and CIDR networks of reverse proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<Network>,
-    /// Absent = that of release 0.1.0 if it has made the data folder, otherwise RabbitMQ's.
+    /// Absent = that of release 0.1.0 if it has made the data directory, otherwise RabbitMQ's.
     pub dialect: Option<Dialect>,
 }
 
@@ -243,7 +243,7 @@ pub struct ReplicationConfig {
     /// A queue's checkpoint is written again after this many bytes of log.
     pub checkpoint: Size,
     /// How long a leader that is to hand over waits until its successor has everything. After
-    /// that it goes on leading (§6.5).
+    /// that it keeps leading (§6.5).
     pub drain_timeout: Period,
     /// How long a new leader waits for the claims of live nodes (§6.8).
     pub reattach_grace: Period,

@@ -1,4 +1,4 @@
-//! Texts that nobody may see, and the files that they are read from.
+//! Secret values, and the files that they are read from.
 
 use std::fmt;
 use std::io;

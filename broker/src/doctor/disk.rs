@@ -1,4 +1,4 @@
-//! The data folder and its disk: who can read it, how much is free, how quick a sync is, and whether it can
+//! The data directory and its disk: who can read it, how much is free, how quick a sync is, and whether it can
 //! be true that something is on the disk after one.
 
 use std::fs::File;
@@ -26,7 +26,7 @@ const TOO_QUICK: Duration = Duration::from_micros(8);
 /// Every confirm waits for one sync on each node.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// File systems that no data folder should be on, by the numbers that Linux gives them.
+/// File systems that no data directory should be on, by the numbers that Linux gives them.
 const UNFIT: [(i64, &str); 4] = [
     (0x0102_1994, "tmpfs: its contents are lost on reboot"),
     (0x6969, "NFS: its locking and fsync semantics are not safe for the store"),
@@ -36,7 +36,7 @@ const UNFIT: [(i64, &str); 4] = [
 
 pub(super) fn look(config: &Config) -> Vec<Finding> {
     let data = &config.node.data;
-    // Before the first start it is made in the nearest folder that is there.
+    // Before the first start it is made in the nearest directory that is there.
     let Some(folder) = data
         .ancestors()
         .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { folder })

@@ -3,7 +3,7 @@
 //!
 //! - `ports.rs`: whether the node's ports are free, and who has them; whether the node runs
 //! - `peers.rs`: the other nodes: names, ports, the cluster's secret, clocks
-//! - `disk.rs`: the data folder and its disk; `machine.rs`: open files and memory
+//! - `disk.rs`: the data directory and its disk; `machine.rs`: open files and memory
 //! - `secrets.rs`: certificates, and who can read what
 
 mod disk;

@@ -1,11 +1,9 @@
-//! An AMQP 0-9-1 client on the broker's own codec: links to other brokers, the
-//! load generator, the drills and `warren migrate` use it.
+//! An AMQP 0-9-1 client on the broker's own codec, used by links, the load generator, migration and the
+//! application library.
 //!
-//! A [`Client`] is one connection with one channel: the handshake, calls that
-//! wait for their answer, and [`Client::turn`] for loops that read and write
-//! without ever waiting for one while the other could go on. What comes is taken
-//! with [`Client::next_frame`], what goes is put into [`Client::out`]; nothing
-//! is done a message that can be done a batch.
+//! A [`Client`] is one connection with one channel. It offers synchronous calls, and [`Client::turn`] for
+//! loops in which reading and writing never block each other. Callers take received frames with
+//! [`Client::next_frame`] and append outgoing ones to [`Client::out`], so that IO is done per batch.
 
 mod transport;
 
@@ -17,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time;
 use warren_amqp::{
     Arguments, FieldTable, Frame, FrameError, FrameReader, Method, OutBuffer, PROTOCOL_HEADER, Payload, ShortStr,
     Value, channel, connection,
@@ -29,84 +27,84 @@ pub use warren_amqp::uri::{self, Mechanism, ServerName, TlsOptions, Uri, UriErro
 /// The one channel of each client.
 pub const CHANNEL: u16 = 1;
 
-/// The largest frame that we offer to take.
+/// The maximum frame size that the client offers.
 const FRAME_MAX: u32 = 128 * 1024;
-/// What most clients wait for an answer.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-/// Reads of one turn, so that a fast sender does not keep us from writing.
-const READS: usize = 4;
+/// The usual value of [`ConnectOptions::timeout`].
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum number of reads per turn, so that a fast sender cannot starve writes.
+const MAX_READS: usize = 4;
 
-/// Why a connection came to its end.
+/// Why a connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The network.
+    /// A network error.
     #[error("{uri}: {error}")]
     Io {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
-        /// What the system said.
+        /// The system's error.
         error: io::Error,
     },
     /// The broker closed the connection or the channel.
     #[error("{uri}: closed by the broker: {code} {text}")]
     Closed {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
         /// Reply code.
         code: u16,
         /// Reply text.
         text: ShortStr,
     },
-    /// What came is not AMQP.
+    /// The broker sent an invalid frame.
     #[error("{uri}: {error}")]
     Frame {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
-        /// What is wrong with it.
+        /// The decoding error.
         error: FrameError,
     },
-    /// What came is AMQP, but no answer to what was asked.
+    /// The broker sent a method that does not match the request.
     #[error("{uri}: unexpected {method}")]
     Unexpected {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
-        /// What came.
+        /// A description of the method.
         method: &'static str,
     },
-    /// The broker does not let anybody log in as the URI says.
+    /// The broker offers no authentication mechanism that the URI allows.
     #[error("{uri}: the broker does not offer the authentication mechanism {wanted}, only: {offered}")]
     NoMechanism {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
-        /// How the URI says.
+        /// The mechanisms that the URI allows.
         wanted: &'static str,
-        /// How it could be.
+        /// The mechanisms that the broker offers.
         offered: String,
     },
-    /// No answer, or no heartbeat.
+    /// A reply or heartbeat did not arrive in time.
     #[error("{uri}: no {what} for {} s", silence.as_secs())]
     Late {
-        /// Where.
+        /// The broker.
         uri: Box<Uri>,
-        /// What was waited for.
+        /// The expected event.
         what: &'static str,
-        /// How long.
+        /// The time waited.
         silence: Duration,
     },
 }
 
-/// How a client presents itself.
+/// Client properties and timeouts of a connection.
 #[derive(Clone, Debug)]
-pub struct Manner {
-    /// `product`.
+pub struct ConnectOptions {
+    /// The client property `product`.
     pub product: &'static str,
-    /// `connection_name`, to be seen in the broker's lists.
+    /// The client property `connection_name`, which the broker's connection list shows.
     pub name: Option<String>,
-    /// Seconds between heartbeats that are asked for, unless the URI says; 0:
-    /// none. With heartbeats, [`Client::keep_alive`] must be called now and then.
+    /// The heartbeat interval in seconds, unless the URI sets one; 0 disables heartbeats. With heartbeats,
+    /// [`Client::keep_alive`] must be called regularly.
     pub heartbeat: u16,
-    /// How long it waits for the connection, and for the answer to each call.
-    pub patience: Duration,
+    /// The timeout for connecting, and for the reply to each call.
+    pub timeout: Duration,
 }
 
 /// One wait for a client's socket.
@@ -117,8 +115,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// A wait that has not begun. With `only_writes` nothing is read: the caller
-    /// has no room for it.
+    /// Creates a wait. With `only_writes`, nothing is read, for callers that apply backpressure.
     #[must_use]
     pub const fn new(only_writes: bool) -> Self {
         Self { only_writes, waited: false }
@@ -132,13 +129,13 @@ pub struct Client {
     transport: Transport,
     reader: FrameReader,
     frame_max: u32,
-    /// Zero: none.
+    /// Zero disables heartbeats.
     heartbeat: Duration,
-    patience: Duration,
-    heard: Instant,
-    said: Instant,
+    timeout: Duration,
+    last_read: Instant,
+    last_write: Instant,
     server: FieldTable,
-    /// What the next turn writes.
+    /// The frames that the next turn writes.
     pub out: OutBuffer,
 }
 
@@ -147,20 +144,20 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn connect(uri: &Uri, manner: &Manner) -> Result<Self, ClientError> {
-        let silence = manner.patience;
-        match timeout(silence, Transport::connect(uri)).await {
-            Ok(Ok(transport)) => Self::over(transport, uri, manner).await,
+    pub async fn connect(uri: &Uri, options: &ConnectOptions) -> Result<Self, ClientError> {
+        let silence = options.timeout;
+        match time::timeout(silence, Transport::connect(uri)).await {
+            Ok(Ok(transport)) => Self::over(transport, uri, options).await,
             Ok(Err(error)) => Err(ClientError::Io { uri: uri.clone().into(), error }),
             Err(_) => Err(ClientError::Late { uri: uri.clone().into(), what: "connection", silence }),
         }
     }
 
-    /// Logs in over what is connected already, and opens the channel.
+    /// Logs in over an established transport, and opens the channel.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn over(transport: Transport, uri: &Uri, manner: &Manner) -> Result<Self, ClientError> {
+    pub async fn over(transport: Transport, uri: &Uri, options: &ConnectOptions) -> Result<Self, ClientError> {
         let now = Instant::now();
         let mut client = Self {
             uri: uri.clone(),
@@ -168,17 +165,17 @@ impl Client {
             reader: FrameReader::new(FRAME_MAX),
             frame_max: FRAME_MAX,
             heartbeat: Duration::ZERO,
-            patience: manner.patience,
-            heard: now,
-            said: now,
+            timeout: options.timeout,
+            last_read: now,
+            last_write: now,
             server: FieldTable::default(),
             out: OutBuffer::new(),
         };
-        client.handshake(manner).await?;
+        client.handshake(options).await?;
         Ok(client)
     }
 
-    async fn handshake(&mut self, manner: &Manner) -> Result<(), ClientError> {
+    async fn handshake(&mut self, options: &ConnectOptions) -> Result<(), ClientError> {
         self.out.raw(&PROTOCOL_HEADER);
         let Method::ConnectionStart(start) = self.answer(0).await? else {
             return Err(self.unexpected("reply to the protocol header"));
@@ -193,11 +190,11 @@ impl Client {
             ("authentication_failure_close", true.into()),
         ]);
         let mut properties: Vec<(ShortStr, Value)> = vec![
-            (ShortStr::truncated("product"), manner.product.into()),
+            (ShortStr::truncated("product"), options.product.into()),
             (ShortStr::truncated("version"), env!("CARGO_PKG_VERSION").into()),
             (ShortStr::truncated("capabilities"), capabilities.into()),
         ];
-        properties.extend(manner.name.clone().map(|name| (ShortStr::truncated("connection_name"), Value::text(name))));
+        properties.extend(options.name.clone().map(|name| (ShortStr::truncated("connection_name"), Value::text(name))));
         let start_ok = connection::StartOk {
             client_properties: properties.into_iter().collect(),
             mechanism: ShortStr::truncated(mechanism.name()),
@@ -211,7 +208,7 @@ impl Client {
         if tune.frame_max != 0 {
             self.frame_max = tune.frame_max.min(FRAME_MAX);
         }
-        let heartbeat = self.uri.heartbeat.unwrap_or(manner.heartbeat);
+        let heartbeat = self.uri.heartbeat.unwrap_or(options.heartbeat);
         self.heartbeat = Duration::from_secs(heartbeat.into());
         let tune_ok = connection::TuneOk { channel_max: tune.channel_max, frame_max: self.frame_max, heartbeat };
         self.out.arguments(0, &tune_ok);
@@ -226,7 +223,7 @@ impl Client {
         Ok(())
     }
 
-    /// How to log in: the first way of the URI's that the broker offers.
+    /// Selects the first of the URI's mechanisms that the broker offers.
     fn mechanism(&self, offered: &Bytes) -> Result<Mechanism, ClientError> {
         let Some(first) = self.uri.mechanisms.first() else { return Ok(Mechanism::Plain) };
         let is_offered =
@@ -261,7 +258,7 @@ impl Client {
     }
 
     async fn answer(&mut self, channel: u16) -> Result<Method, ClientError> {
-        let silence = self.patience;
+        let silence = self.timeout;
         let wait = async {
             loop {
                 while let Some(frame) = self.next_frame()? {
@@ -273,56 +270,54 @@ impl Client {
                 self.turn(std::future::pending()).await?;
             }
         };
-        match timeout(silence, wait).await {
+        match time::timeout(silence, wait).await {
             Ok(method) => method,
             Err(_) => Err(ClientError::Late { uri: self.uri.clone().into(), what: "answer", silence }),
         }
     }
 
-    /// What the broker says of itself: `cluster_name`, `product`, …
+    /// The broker's server properties: `cluster_name`, `product`, …
     #[must_use]
     pub const fn server_properties(&self) -> &FieldTable {
         &self.server
     }
 
-    /// Where it is connected.
+    /// The URI of this connection.
     #[must_use]
     pub const fn uri(&self) -> &Uri {
         &self.uri
     }
 
-    /// Sends a heartbeat if one is due. To be called at least every half second
-    /// a second of heartbeat interval.
+    /// Sends a heartbeat if one is due. Call it at least twice per heartbeat interval.
     ///
     /// # Errors
-    /// If nothing was heard for two intervals.
+    /// Nothing was received for two intervals.
     pub fn keep_alive(&mut self) -> Result<(), ClientError> {
         if self.heartbeat.is_zero() {
             return Ok(());
         }
-        let silence = self.heard.elapsed();
+        let silence = self.last_read.elapsed();
         if silence > 2 * self.heartbeat {
             return Err(ClientError::Late { uri: self.uri.clone().into(), what: "heartbeat", silence });
         }
-        if self.said.elapsed() >= self.heartbeat / 2 && self.out.is_empty() {
+        if self.last_write.elapsed() >= self.heartbeat / 2 && self.out.is_empty() {
             self.out.heartbeat();
         }
         Ok(())
     }
 
-    /// Nothing is read for now, so that silence says nothing of the other end.
+    /// Resets the heartbeat timeout. Call it while reading is paused, since silence means nothing then.
     pub fn pass_over_silence(&mut self) {
-        self.heard = Instant::now();
+        self.last_read = Instant::now();
     }
 
-    /// Largest frame to be sent.
+    /// The negotiated maximum frame size.
     #[must_use]
     pub fn frame_max(&self) -> u32 {
         self.frame_max
     }
 
-    /// Waits until something was read, or written that could not be at once, or
-    /// until `wake`.
+    /// Waits until data was read, a blocked write made progress, or `wake` completes.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -335,8 +330,8 @@ impl Client {
         }
     }
 
-    /// Writes what the socket takes at once. A turn does not end for that, so who has more to send than
-    /// fits into [`Client::out`] calls this in between.
+    /// Writes as much as the socket accepts without blocking. Such a write does not end a turn, so a caller
+    /// with more to send than it keeps in [`Client::out`] calls this between turns.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -348,7 +343,7 @@ impl Client {
         .await
     }
 
-    /// A turn as a poll, for who drives two clients at once.
+    /// Polls a turn, for callers that drive two clients in one task.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -364,8 +359,7 @@ impl Client {
     fn exchange(&mut self, turn: &mut Turn, cx: &mut Context<'_>) -> io::Result<bool> {
         let wrote = self.write_now(cx)?;
         let read = !turn.only_writes && self.read_now(cx)?;
-        // What could be written at once is nothing to return for: the caller has
-        // nothing new to look at. Room after a wait is.
+        // Only a write that had been blocked ends the turn, because it frees space that the caller waits for.
         let room = wrote && turn.waited;
         turn.waited = true;
         Ok(room || read)
@@ -387,9 +381,9 @@ impl Client {
             any = true;
         }
         if any {
-            self.said = Instant::now();
+            self.last_write = Instant::now();
         }
-        // TLS keeps records back until it is told.
+        // TLS buffers records until it is flushed.
         if let Poll::Ready(Err(error)) = pin!(self.transport.flush()).poll(cx) {
             return Err(error);
         }
@@ -399,10 +393,10 @@ impl Client {
     /// True if anything was read.
     fn read_now(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut any = false;
-        for _ in 0..READS {
+        for _ in 0..MAX_READS {
             let read = pin!(self.transport.read_buf(self.reader.buffer()));
             match read.poll(cx) {
-                // What came before the end is looked at first: it may be the answer.
+                // Data received before the end of the stream is handled first: it may contain the reply.
                 Poll::Ready(Ok(0)) if any => break,
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Poll::Ready(Ok(_)) => any = true,
@@ -412,15 +406,15 @@ impl Client {
             }
         }
         if any {
-            self.heard = Instant::now();
+            self.last_read = Instant::now();
         }
         Ok(any)
     }
 
-    /// The next frame of what was read.
+    /// The next received frame, if one is complete.
     ///
     /// # Errors
-    /// What came is no frame, or says that the connection or channel is closed.
+    /// The data is not a valid frame, or the broker closed the connection or the channel.
     #[inline]
     pub fn next_frame(&mut self) -> Result<Option<Frame>, ClientError> {
         let frame =
@@ -437,8 +431,7 @@ impl Client {
         Err(ClientError::Closed { uri: self.uri.clone().into(), code, text: text.clone() })
     }
 
-    /// Writes all that is to be written and closes the connection in order, so
-    /// that nothing sent before it is lost.
+    /// Flushes all pending frames and closes the connection gracefully.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -447,7 +440,7 @@ impl Client {
         self.call(0, &close).await.map(drop)
     }
 
-    /// The error for an answer that does not fit.
+    /// The error for an unexpected reply.
     #[must_use]
     pub fn unexpected(&self, method: &'static str) -> ClientError {
         ClientError::Unexpected { uri: self.uri.clone().into(), method }

@@ -1,4 +1,4 @@
-//! What a client's octets go over: TCP, TLS, or a socket pair within this process.
+//! A client's transport: TCP, TLS, or a socket pair within this process.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -21,16 +21,16 @@ use warren_amqp::uri::{self, TlsOptions, Uri};
 /// A connected stream.
 #[derive(Debug)]
 pub enum Transport {
-    /// To another process.
+    /// Plain TCP.
     Tcp(TcpStream),
-    /// To another process, encrypted.
+    /// TLS over TCP.
     Tls(Box<TlsStream<TcpStream>>),
-    /// To the broker that this process is.
+    /// A socket pair to the broker in this process.
     Local(UnixStream),
 }
 
 impl Transport {
-    /// Connects to where the URI says.
+    /// Connects to the address of the URI.
     pub(super) async fn connect(uri: &Uri) -> io::Result<Self> {
         if uri.is_local() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the URI has no host"));
@@ -143,7 +143,7 @@ fn authorities(options: &TlsOptions) -> io::Result<RootCertStore> {
     }
 }
 
-/// `server_name_indication=disable`: somebody whom we trust, by any name.
+/// `server_name_indication=disable`: accepts a trusted certificate with any name.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 
@@ -156,7 +156,7 @@ impl ServerCertVerifier for AnyName {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // The name is looked at last: the rest was found good.
+        // The name is verified last, so all other checks have passed.
         match self.0.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
@@ -188,7 +188,7 @@ impl ServerCertVerifier for AnyName {
     }
 }
 
-/// `verify_none`: encrypted, to whomever it may be.
+/// `verify_none`: encrypts, but accepts any certificate.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 

@@ -113,7 +113,7 @@ pub(super) fn client_local(arguments: &Arguments) -> Option<bool> {
 impl DeclareQueue {
     /// Replaces a newer name for a strategy by an equivalent that all versions of the catalog
     /// accept. Every node must get the same result from a command, during an upgrade and also when
-    /// it applies old log entries again. So the catalog must go on refusing what it has ever
+    /// it applies old log entries again. So the catalog must keep refusing what it has ever
     /// refused.
     #[must_use]
     pub fn with_compatible_locator(mut self) -> Self {

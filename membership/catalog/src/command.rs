@@ -216,7 +216,7 @@ pub enum Command {
         /// The process that registers.
         process: Process,
         /// A random number that the process draws when it starts. It distinguishes a repeated
-        /// proposal from a process that runs on a copy of the data folder.
+        /// proposal from a process that runs on a copy of the data directory.
         nonce: u64,
         /// The addresses it listens on.
         addresses: Addresses,
@@ -235,7 +235,7 @@ pub enum Command {
         /// Where the damage begins; `None` if the copy is sound again.
         damage: Option<Damage>,
     },
-    /// Removes a node from the cluster for good.
+    /// Removes a node from the cluster permanently.
     Forget {
         /// The node.
         node: NodeId,

@@ -156,7 +156,7 @@ impl State {
         }
     }
 
-    /// Removes a disk that is gone for good from every in-sync and eligible set (§1). If it was the
+    /// Removes a disk that is permanently gone from every in-sync and eligible set (§1). If it was the
     /// last in-sync member, the eligible members replace it, since each of them has everything that
     /// is committed. If there are none, it stays in the set, and the queue is down until an
     /// operator decides.

@@ -80,7 +80,7 @@ fn unclean_after(queue: &Queue, assignment: &Assignment, nodes: &BTreeMap<NodeId
     if stopped { plan.unclean_after_stop } else { plan.unclean_after }
 }
 
-/// Tells whether a member's disk is gone for good.
+/// Tells whether a member's disk is permanently gone.
 fn gone(nodes: &BTreeMap<NodeId, Node>) -> impl Fn(&Member) -> bool {
     |member| nodes.get(&member.node).is_none_or(|node| node.process.member() != *member)
 }

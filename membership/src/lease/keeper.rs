@@ -98,7 +98,7 @@ async fn tell(core: &Core, index: u64) -> Result<(), Denied> {
     Ok(())
 }
 
-/// Gives up this node's lease for good. False if that was done before.
+/// Gives up this node's lease permanently. False if that was done before.
 pub(crate) fn give_up(core: &Core) -> bool {
     let news = !core.leaseless.send_replace(true);
     core.lease.send_replace(Moment(0));

@@ -67,7 +67,7 @@ impl Log {
     }
 
     /// Makes a node that led when it stopped stand for election like any other. Returns whether it led.
-    /// Raft would let it go on leading, but its disk may have been restored from before its last entries
+    /// Raft would let it keep leading, but its disk may have been restored from before its last entries
     /// (§5.5). It would then write other entries under the same indexes, and nobody would notice.
     ///
     /// # Errors

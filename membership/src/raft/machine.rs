@@ -200,7 +200,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// The state at one index, to be written to a snapshot while the state machine goes on.
+/// The state at one index, to be written to a snapshot while the state machine continues.
 pub(crate) struct Builder {
     state: State,
     meta: SnapshotMeta,

@@ -1,6 +1,6 @@
 //! The catalog's last snapshot on this node's disk, in column family `raft-state`.
 //!
-//! Snapshots are built while the state machine goes on, and one from the leader may be installed
+//! Snapshots are built while the state machine continues, and one from the leader may be installed
 //! meanwhile. Whichever is finished last, the newest one is kept: the log behind it is purged, so
 //! an older one in its place would leave a gap, and the node could not start again.
 

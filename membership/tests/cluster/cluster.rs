@@ -1,4 +1,4 @@
-//! Test nodes that run membership only, with temporary folders and ephemeral ports.
+//! Test nodes that run membership only, with temporary directories and ephemeral ports.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -180,7 +180,7 @@ impl Node {
         }
     }
 
-    /// Copies the data folder while the node is stopped.
+    /// Copies the data directory while the node is stopped.
     pub(crate) async fn copy(&mut self) -> TempDir {
         self.close().await;
         let copy = tempfile::tempdir().unwrap();

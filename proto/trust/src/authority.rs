@@ -1,5 +1,5 @@
-//! The cluster's certificate authority. Its key is derived from the secret, so every node can make
-//! it. The certificates that it signs never expire: who replaces the secret replaces the authority.
+//! The cluster's certificate authority. Its key is derived from the secret, so every node can create it.
+//! Its certificates never expire: rotating the secret replaces the authority.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::secret::Secret;
 
-/// The name in all nodes' certificates. Nodes are known by who signed them, not by their names.
+/// The name in all nodes' certificates. Nodes are authenticated by the issuer, not by name.
 const NODE: &str = "node.warren.internal";
 
-/// What stands before the 32 octets of an Ed25519 key in its PKCS#8 form (RFC 8410).
+/// The prefix of the 32-byte Ed25519 key in its PKCS#8 form (RFC 8410).
 const ED25519: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Why there are no certificates.
+/// Why certificates could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
     #[error("cannot create the node's certificate: {0}")]
@@ -38,8 +38,8 @@ pub(crate) fn name() -> ServerName<'static> {
     ServerName::try_from(NODE).unwrap_or_else(|_| ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into()))
 }
 
-/// TLS settings by which a node accepts the others, and by which it dials them. It shows a certificate
-/// of the first secret's authority, and accepts those of any.
+/// The TLS server and client configurations of a node. It presents a certificate from the first secret's
+/// authority, and accepts certificates from that of any secret.
 pub(crate) fn configs(secrets: &[Secret]) -> Result<(ServerConfig, ClientConfig), AuthorityError> {
     let authorities = secrets.iter().map(authority).collect::<Result<Vec<_>, _>>()?;
     let mut trusted = RootCertStore::empty();
@@ -84,7 +84,7 @@ fn authority(secret: &Secret) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen
     CertifiedIssuer::self_signed(authority, key)
 }
 
-/// Nodes must find each other even if their clocks are wrong.
+/// Nodes must be able to connect even if their clocks are wrong.
 fn for_ever(certificate: &mut CertificateParams) {
     certificate.not_before = date_time_ymd(1970, 1, 1);
     certificate.not_after = date_time_ymd(9999, 12, 31);

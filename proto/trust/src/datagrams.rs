@@ -1,10 +1,9 @@
-//! Sealed datagrams. Nobody without the secret can read, alter, make or repeat them.
+//! Encrypted datagrams, which cannot be read, modified, forged or replayed without the secret.
 //!
-//! Every process draws a *session* when it starts. A datagram names the session of its sender, and
-//! inside the seal also that of its receiver. So a datagram that was recorded earlier is of no use
-//! once the receiver has started anew, whatever the clocks say; and within a session each datagram
-//! counts once, by its number. A node that does not know the receiver's session yet is told it, and
-//! then sends again.
+//! Every process picks a random *session* at startup. A datagram carries its sender's session, and inside
+//! the seal also its receiver's. A recorded datagram is therefore useless after the receiver restarts,
+//! independent of clocks, and within a session its sequence number prevents replay. A sender that does
+//! not know the receiver's session learns it from the reply, and then resends.
 //!
 //! ```text
 //! mark (2) | sender's session (16) | number (8) | seal(receiver's session (16) | kind (1) | payload)
@@ -22,20 +21,19 @@ use ring::rand::{SecureRandom, SystemRandom};
 use crate::secret::Secret;
 use crate::{AuthFailure, Keys, Trust};
 
-/// What every datagram here begins with, and the version of this format. Gossip's own datagrams begin
-/// otherwise.
+/// The magic number and format version. Unencrypted gossip datagrams start differently.
 const MARK: [u8; 2] = [b'W', 1];
-/// Tells somebody that its datagrams are not accepted. Anybody can send this, so it is only logged.
+/// Notifies a sender that its datagrams are rejected. It is unauthenticated, so it is only logged.
 const REFUSAL: [u8; 3] = [b'W', 1, 0];
 
 const HEAD: usize = 2 + 16 + 8;
 const NOBODY: Session = [0; 16];
-/// Larger payloads travel in two parts, because a UDP datagram holds 65,507 octets.
+/// Larger payloads travel in two parts, because a UDP datagram holds 65,507 bytes.
 const PART: usize = 60_000;
-/// Of how many sent datagrams it is known where they went.
+/// How many sent datagrams are remembered with their destinations.
 const REMEMBERED: usize = 256;
-/// How many sessions of others are followed. After that this node begins a new session, which makes
-/// all datagrams that it was sent before worthless.
+/// The maximum number of peer sessions. Beyond it, this node starts a new session, which invalidates
+/// all datagrams sent to it before.
 const SESSIONS: usize = 1_024;
 /// How often a node that may have no secret is tried with a sealed datagram. It logs each of them.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
@@ -46,10 +44,10 @@ type Session = [u8; 16];
 const WHOLE: u8 = 0;
 const FIRST: u8 = 1;
 const SECOND: u8 = 2;
-/// Tells the receiver's session to the sender of the datagram with this number.
+/// Reports the receiver's session to the sender of the datagram with this number.
 const WELCOME: u8 = 3;
 
-/// Seals what a node sends and opens what it gets. It does no IO.
+/// Encrypts outgoing datagrams and decrypts incoming ones. It does no IO.
 #[derive(Debug)]
 pub struct Datagrams {
     trust: Trust,
@@ -67,11 +65,11 @@ struct Sent {
     /// Its number, or both if it has two parts.
     numbers: RangeInclusive<u64>,
     to: SocketAddr,
-    /// The payload, if it was of no use without the session.
+    /// The payload, if it must be resent once the session is known.
     held: Option<Vec<u8>>,
 }
 
-/// What was received in a session of another node.
+/// The replay window of a peer session.
 #[derive(Debug, Default)]
 struct Received {
     /// The highest number so far.
@@ -96,7 +94,7 @@ impl Received {
     }
 }
 
-/// What a received datagram means.
+/// The result of opening a datagram.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Opened {
     /// A payload from a trusted node.
@@ -125,7 +123,7 @@ impl Datagrams {
         let Some(keys) = self.trust.keys() else { return vec![payload] };
         let partner = self.partners.get(&to).copied();
         if partner.is_none() && self.trust.admits_all {
-            // Nobody knows yet whether it has the secret.
+            // It is not known yet whether the peer has the secret.
             let mut both = vec![payload.clone()];
             if self.tries(to) {
                 both.extend(self.parts(&keys, to, NOBODY, payload));
@@ -212,8 +210,8 @@ impl Datagrams {
     fn take(&mut self, keys: &Keys, from: SocketAddr, message: Message) -> Opened {
         let Message { sender, number, receiver, kind, payload } = message;
         if receiver != self.me {
-            // The sender does not know this session. Two that both do not know the other's would
-            // otherwise tell it for ever.
+            // The sender does not know this session. Two nodes that both lack the other's session would
+            // otherwise exchange these replies forever.
             let answers = match kind {
                 WELCOME => Vec::new(),
                 _ => vec![(from, self.datagram(keys, sender, WELCOME, &number.to_le_bytes()))],
@@ -245,7 +243,7 @@ impl Datagrams {
         Opened { payload: Some(payload), answers: Vec::new() }
     }
 
-    /// Another node has told its session. What was held for it is sent again.
+    /// Handles a peer's report of its session, and resends the held payload.
     fn welcomed(&mut self, keys: &Keys, partner: Session, number: &[u8]) -> Opened {
         let Ok(number) = number.try_into().map(u64::from_le_bytes) else { return Opened::default() };
         let asked = self.sent.iter().position(|sent| sent.numbers.contains(&number));

@@ -1,4 +1,4 @@
-//! How the nodes of a cluster know each other: by a secret that all of them have in a file.
+//! Authenticates the nodes of a cluster to each other with a shared secret.
 //!
 //! - `secret.rs`: the file, and the keys that are derived from it
 //! - `authority.rs`: the cluster's own certificate authority, whose key is one of them
@@ -6,13 +6,11 @@
 //! - `datagrams.rs`: sealed datagrams, for gossip
 //! - `failures.rs`: logs failed authentications
 //!
-//! There are no certificate files. Every node makes the same authority from the secret, and signs a
-//! certificate for itself when it starts. So whoever knows the secret is a node of the cluster, and
-//! nobody else is.
+//! There are no certificate files. Every node derives the same authority from the secret and signs its own
+//! certificate at startup, so exactly the holders of the secret can join the cluster.
 //!
-//! Without a secret nodes believe everybody, as they did before there were secrets. A running
-//! cluster moves from one to the other node by node: meanwhile nodes with the secret also admit
-//! nodes without it.
+//! Without a secret, nodes accept any peer. A running cluster adopts a secret node by node; during that
+//! time, nodes with the secret also admit nodes without it.
 
 mod authority;
 mod datagrams;
@@ -39,7 +37,7 @@ pub use stream::{Peer, Stream};
 
 use secret::Secret;
 
-/// Whom a node takes for a node of its cluster. Clones share the same keys.
+/// Decides which peers a node accepts. Clones share the same keys.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
     file: Option<Arc<SecretFile>>,
@@ -55,7 +53,7 @@ struct SecretFile {
     changes: Changes,
 }
 
-/// What is made from the secrets.
+/// The keys derived from the secrets.
 pub(crate) struct Keys {
     /// The first one is this node's own. Those of other nodes may be any of them.
     pub(crate) secrets: Vec<Secret>,
@@ -78,7 +76,7 @@ impl Keys {
 }
 
 impl Trust {
-    /// Trusts everybody who reaches the node's ports.
+    /// Accepts any peer that can reach the node's ports.
     #[must_use]
     pub fn everybody() -> Self {
         Self::default()
@@ -99,14 +97,14 @@ impl Trust {
         })
     }
 
-    /// Whether somebody without the secret could take part in the cluster.
+    /// Whether a peer without the secret could join the cluster.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.admits_all || self.file.is_none()
     }
 
-    /// Reads the file again whenever it changes, so that secrets can be replaced without a restart. A
-    /// file that cannot be used is logged, and the secrets before it stay.
+    /// Reloads the file whenever it changes, so that secrets can be rotated without a restart. An invalid
+    /// file is logged, and the previous secrets stay in use.
     pub async fn follow(self) {
         let Some(file) = self.file else { return std::future::pending().await };
         loop {

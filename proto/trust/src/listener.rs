@@ -18,12 +18,12 @@ use crate::{AuthFailure, Keys, Stream, Trust};
 
 /// How long to wait when the system has no sockets left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-/// How long somebody may take to show a certificate.
+/// The timeout of the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How many may do so at a time. The slowest makes room for the next, so that unauthenticated peers that
-/// connect and say nothing keep no node out.
+/// The maximum number of concurrent handshakes. The oldest one is evicted for a new one, so that idle
+/// unauthenticated connections cannot lock nodes out.
 const HANDSHAKES: usize = 256;
-/// The first octet of a TLS connection: a handshake record.
+/// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
 
 /// The connections of trusted nodes that a listener accepts, until the server ends. They send answers
@@ -77,7 +77,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
 /// Finds out whether a trusted node has connected.
 async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -> Option<Stream> {
     let mut first = [0];
-    // Nodes also connect without a word, to see whether this one still runs.
+    // Nodes also connect without sending anything, to check that this one still runs.
     if stream.peek(&mut first).await.ok()? == 0 {
         return None;
     }
@@ -114,7 +114,7 @@ mod tests {
         Trust::read(file.path(), admits_all).unwrap()
     }
 
-    /// Whether a word of a node with `theirs` reaches one with `ours`, and whether it was sealed.
+    /// Whether a message from a node with `theirs` reaches one with `ours`, and whether it was encrypted.
     async fn reaches(ours: &Trust, theirs: &Trust) -> Option<bool> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
@@ -133,7 +133,7 @@ mod tests {
                 let mut stream = connections.next().await?.ok()?;
                 let mut word = [0; 5];
                 stream.read_exact(&mut word).await.ok()?;
-                // A node without a secret takes a TLS handshake for a word, and closes the connection.
+                // A node without a secret reads the TLS handshake as a message, and closes the connection.
                 if &word == b"hello" {
                     return Some(matches!(stream, Stream::Sealed(_)));
                 }

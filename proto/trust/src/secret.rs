@@ -8,7 +8,7 @@ use std::path::Path;
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The least length of a secret, in characters.
+/// The minimum length of a secret, in characters.
 const SHORTEST: usize = 32;
 /// How many secrets a file may have. Two are needed while one replaces the other.
 const MOST: usize = 4;
@@ -23,7 +23,7 @@ impl Secret {
         Self(Salt::new(HKDF_SHA256, SALT).extract(text.as_bytes()))
     }
 
-    /// A key for a purpose. `whose` tells apart the keys of one purpose.
+    /// Derives a key for a purpose. `whose` distinguishes the keys of one purpose.
     pub(crate) fn key(&self, purpose: &str, whose: &[u8]) -> [u8; 32] {
         let mut key = [0; 32];
         let info = [purpose.as_bytes(), whose];
@@ -42,7 +42,7 @@ impl KeyType for Length {
     }
 }
 
-/// Reads the secrets in a file, one a line. Empty lines and those that begin with `#` do not count.
+/// Reads the secrets in a file, one per line. Empty lines and lines that start with `#` are ignored.
 pub(crate) fn read(file: &Path) -> io::Result<Vec<Secret>> {
     let named = |reason: String| io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(error.to_string()))?;

@@ -19,8 +19,8 @@ pub enum Stream {
     Sealed(Box<TlsStream<BufReader<TcpStream>>>),
 }
 
-/// How many bytes of an encrypted connection one system call moves at most. By itself, TLS would read
-/// a record or less at a time.
+/// The buffer size of an encrypted connection. Without a buffer, TLS would read at most one record per
+/// system call.
 const AT_ONCE: usize = 256 << 10;
 
 /// A socket for TLS.
@@ -29,7 +29,7 @@ pub(crate) fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
 }
 
 impl Stream {
-    /// Waits for the next octet and leaves it unread. `None` if the connection ends first.
+    /// Waits for the next byte and leaves it unread. `None` if the connection ends first.
     pub async fn peek(&mut self) -> Option<u8> {
         match self {
             Self::Plain(stream) => {
@@ -49,7 +49,7 @@ impl Stream {
     }
 }
 
-/// Who has connected. Requests have it among their extensions.
+/// The peer of a connection. Requests carry it in their extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The address.

@@ -120,7 +120,7 @@ pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str
 
 /// Reads a definition. Leaves the mode open if no key is about it.
 ///
-/// With `ha-mode`, `min-in-sync` is 1: a mirrored queue of RabbitMQ goes on with whatever mirrors
+/// With `ha-mode`, `min-in-sync` is 1: a mirrored queue of RabbitMQ continues with whatever mirrors
 /// are in sync, down to the last one. Mirrors synchronize automatically unless `ha-sync-mode` is
 /// `manual`. (In RabbitMQ synchronization blocks the queue, here it does not.) A replica that may
 /// lack confirmed messages leads only if a key says `always`: `ha-promote-on-failure` if no

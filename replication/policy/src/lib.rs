@@ -178,7 +178,7 @@ pub struct PrimaryBackup {
     pub min_in_sync: MinInSync,
     /// As [`Plan::durability`], for queues that survive a restart.
     pub durability: Durability,
-    /// Whether the preferred node becomes primary again by itself.
+    /// Whether the preferred node becomes primary again automatically.
     pub fail_back: FailBack,
     /// Which clients the backups serve.
     pub clients: Clients,

@@ -10,7 +10,7 @@ use warren_replication::plural;
 use super::PolicyError;
 use super::limits::{LimitsSource, Millis, Overflow};
 
-/// The longest name of a queue or an exchange, in octets.
+/// The longest name of a queue or an exchange, in bytes.
 const LONGEST_NAME: usize = 255;
 /// The shortest interval, in milliseconds.
 const SHORTEST: u64 = 1_000;

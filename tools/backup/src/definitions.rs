@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::manifest::Scope;
 
-/// What makes two rows of definitions the same thing, by the kind of row.
+/// The fields that identify each kind of definition.
 const KEYS: [(&str, &[&str]); 9] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),

@@ -36,7 +36,7 @@ pub enum BackupError {
     File {
         /// Its path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }

@@ -24,7 +24,7 @@ pub struct Manifest {
     pub queues: Vec<SavedQueue>,
 }
 
-/// What a backup is of: everything, a virtual host, or a queue.
+/// The scope of a backup: everything, a virtual host, or a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     /// Only this virtual host.

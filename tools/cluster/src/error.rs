@@ -19,7 +19,7 @@ pub enum ClusterError {
     Conflict {
         /// The directory.
         directory: PathBuf,
-        /// What the cluster is like.
+        /// The existing setting.
         found: String,
         /// The option.
         option: String,
@@ -29,7 +29,7 @@ pub enum ClusterError {
     Config {
         /// Which node.
         node: String,
-        /// What is wrong.
+        /// The cause.
         error: ConfigError,
     },
     /// A node cannot listen on an address.
@@ -81,7 +81,7 @@ pub enum ClusterError {
     /// A process could not be sent a signal.
     #[error("cannot {action} process {pid}: {error}")]
     Process {
-        /// What the signal was for.
+        /// The purpose of the signal, as a verb.
         action: &'static str,
         /// The process.
         pid: i32,

@@ -197,7 +197,7 @@ impl Plan {
     /// Reads a drill.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file is unreadable or invalid.
     pub fn read(file: &Path) -> Result<Self, DrillError> {
         Self::of(SourceFile::read(file))
     }
@@ -205,7 +205,7 @@ impl Plan {
     /// Reads a built-in drill.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text is not a valid drill.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
         Self::of(SourceFile::parse(Path::new("drill"), text.to_owned()))
     }

@@ -22,7 +22,7 @@ impl Spread {
     }
 }
 
-/// What several runs of a drill found.
+/// The results of several runs of a drill.
 #[derive(Clone, Debug, Serialize)]
 pub struct Repeated {
     /// The drill's name.

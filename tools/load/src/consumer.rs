@@ -10,7 +10,7 @@ use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
 use super::endpoints::Endpoints;
 use super::{Deliveries, Gap, Latencies, LoadError, LoadFuture, Shared, Stamp};
 
-/// What a consumer does.
+/// The settings of a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerPlan {
     /// Where it connects; after a lost connection, it tries the next of these.
@@ -29,7 +29,7 @@ pub struct ConsumerPlan {
     pub timeout: Duration,
 }
 
-/// What a consumer saw.
+/// The results of a consumer.
 #[derive(Debug, Default)]
 pub struct ConsumerOutcome {
     /// The messages seen.

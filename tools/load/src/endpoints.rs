@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use warren_amqp_client::{Client, ClientError, Manner, PATIENCE, Uri};
+use warren_amqp_client::{Client, ClientError, ConnectOptions, DEFAULT_TIMEOUT, Uri};
 
 use super::LoadError;
 
@@ -11,14 +11,15 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// Opens a connection with the client's default timeout.
 pub(crate) async fn connect(uri: &Uri) -> Result<Client, ClientError> {
-    connect_within(uri, PATIENCE).await
+    connect_within(uri, DEFAULT_TIMEOUT).await
 }
 
 /// Heartbeats are off unless the URI enables them, since a run is short. A client with heartbeats
 /// wants to detect a silent broker quickly, so they also limit the time to connect.
 async fn connect_within(uri: &Uri, reply_timeout: Duration) -> Result<Client, ClientError> {
-    let manner = Manner { product: "warren load generator", name: None, heartbeat: 0, patience: reply_timeout };
-    let connecting = Client::connect(uri, &manner);
+    let connect_options =
+        ConnectOptions { product: "warren load generator", name: None, heartbeat: 0, timeout: reply_timeout };
+    let connecting = Client::connect(uri, &connect_options);
     let Some(heartbeat) = uri.heartbeat.filter(|seconds| *seconds > 0) else { return connecting.await };
     let silence = Duration::from_secs(2 * u64::from(heartbeat));
     let late = |_| Err(ClientError::Late { uri: uri.clone().into(), what: "connection", silence });
@@ -46,7 +47,7 @@ impl Endpoints {
     /// for a reply than it would keep retrying: a node without a majority may never reply.
     pub(super) async fn connect(&self) -> Result<Client, LoadError> {
         let uri = self.uris.get(self.next % self.uris.len().max(1)).ok_or(LoadError::NoUri)?;
-        Ok(connect_within(uri, self.timeout.map_or(PATIENCE, |limit| limit.min(PATIENCE))).await?)
+        Ok(connect_within(uri, self.timeout.map_or(DEFAULT_TIMEOUT, |limit| limit.min(DEFAULT_TIMEOUT))).await?)
     }
 
     /// Notes that the connection was lost, so that the next broker is tried first.

@@ -88,7 +88,7 @@ impl Gap {
     }
 }
 
-/// What all publishers and consumers of a run share.
+/// The state that all publishers and consumers of a run share.
 #[derive(Debug)]
 pub struct Shared {
     /// Identifies the run in each message's stamp.

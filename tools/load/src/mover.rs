@@ -15,7 +15,7 @@ use warren_amqp_client::{CHANNEL, Client, ClientError, Turn, Uri};
 use super::endpoints::connect;
 use super::{LoadError, LoadFuture};
 
-/// What a mover does.
+/// The settings of a mover.
 #[derive(Clone, Debug)]
 pub struct MoverPlan {
     /// The broker; the mover opens one connection to consume and one to publish.
@@ -32,7 +32,7 @@ pub struct MoverPlan {
     pub timeout: Duration,
 }
 
-/// What a mover did.
+/// The results of a mover.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Moved {
     /// Messages moved.

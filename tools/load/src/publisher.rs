@@ -15,7 +15,7 @@ use super::deliveries::BitSet;
 use super::endpoints::Endpoints;
 use super::{Bodies, Gap, Latencies, LoadError, LoadFuture, Pace, Shared, Stamp};
 
-/// What a publisher does.
+/// The settings of a publisher.
 #[derive(Clone, Debug)]
 pub struct PublisherPlan {
     /// Its number, from 0.
@@ -40,7 +40,7 @@ pub struct PublisherPlan {
     pub timeout: Duration,
 }
 
-/// What a publisher did.
+/// The results of a publisher.
 #[derive(Debug, Default)]
 pub struct PublisherOutcome {
     /// Its number.

@@ -15,7 +15,7 @@ use super::publisher::{Publisher, PublisherOutcome, PublisherPlan};
 use super::topology::Topology;
 use super::{Deliveries, Latencies, LoadError, LoadFuture, Shared};
 
-/// What a run does.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Workload {
     /// Where clients connect: publisher and consumer 0 use the first two of these, the next pair

@@ -8,7 +8,7 @@ pub const STAMP_SIZE: usize = 28;
 
 const MAGIC: u32 = 0x5741_5252;
 
-/// Who sent a message, which of theirs it is, and when it should have been sent.
+/// A message's publisher, sequence number and intended send time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The run of the generator; leftovers of other runs are not counted.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use warren_amqp::{Method, ShortStr, queue};
-use warren_amqp_client::{CHANNEL, Client, ClientError, Manner, PATIENCE, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, ConnectOptions, DEFAULT_TIMEOUT, Uri};
 use warren_links::{Connector, Ended, LinkPlan, LinkState, run_link};
 
 use super::{Copied, Journal, MigrateError};
@@ -18,7 +18,8 @@ use super::{Copied, Journal, MigrateError};
 const NOT_FOUND: u16 = 404;
 
 /// How the migration connects to brokers.
-const MANNER: Manner = Manner { product: "warren migrate", name: None, heartbeat: 0, patience: PATIENCE };
+const CONNECT_OPTIONS: ConnectOptions =
+    ConnectOptions { product: "warren migrate", name: None, heartbeat: 0, timeout: DEFAULT_TIMEOUT };
 
 /// Pause before an interrupted link reconnects.
 const RECONNECT: Duration = Duration::from_secs(1);
@@ -36,7 +37,7 @@ pub async fn lengths(uri: &Uri, queues: &[Name]) -> Result<BTreeMap<Name, u64>, 
     for (vhost, name) in queues {
         let mut client = match connected.take() {
             Some((at, client)) if at == *vhost => client,
-            _ => Client::connect(&Uri { vhost: vhost.clone(), ..uri.clone() }, &MANNER).await?,
+            _ => Client::connect(&Uri { vhost: vhost.clone(), ..uri.clone() }, &CONNECT_OPTIONS).await?,
         };
         let passive = queue::Declare { queue: ShortStr::truncated(name), passive: true, ..Default::default() };
         match client.call(CHANNEL, &passive).await {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::UnixStream;
-use warren_amqp_client::{Client, ClientError, Manner, Transport, Uri};
+use warren_amqp_client::{Client, ClientError, ConnectOptions, Transport, Uri};
 use warren_broker::authorization::Principal;
 use warren_broker::identity::LINK_PRODUCT;
 
@@ -63,15 +63,15 @@ impl Connector {
     /// See [`ClientError`].
     pub async fn connect(&self, uri: &Uri, name: &str) -> Result<Client, ClientError> {
         let name = Some(name.to_owned());
-        let manner = Manner { product: LINK_PRODUCT, name, heartbeat: HEARTBEAT, patience: PATIENCE };
+        let connect_options = ConnectOptions { product: LINK_PRODUCT, name, heartbeat: HEARTBEAT, timeout: PATIENCE };
         let Some(broker) = self.local.as_ref().filter(|_| uri.is_local()) else {
-            return Client::connect(uri, &manner).await;
+            return Client::connect(uri, &connect_options).await;
         };
         let failed = |error: io::Error| ClientError::Io { uri: uri.clone().into(), error };
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         broker.serve_link(theirs, self.owner.clone(), self.origins);
         // Both ends are in this process, so heartbeats are pointless.
-        let manner = Manner { heartbeat: 0, ..manner };
-        Client::over(Transport::Local(ours), uri, &manner).await
+        let connect_options = ConnectOptions { heartbeat: 0, ..connect_options };
+        Client::over(Transport::Local(ours), uri, &connect_options).await
     }
 }
