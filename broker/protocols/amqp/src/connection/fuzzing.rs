@@ -102,7 +102,7 @@ async fn session(seed: u64, commands: &[Vec<Vec<u8>>]) {
 }
 
 #[test]
-fn commands_good_and_damaged_leave_nothing_behind() {
+fn valid_and_corrupt_commands_leak_nothing() {
     let said = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let seconds = Duration::from_secs(said("WARREN_FUZZ").unwrap_or(5));
     let commands: Vec<_> = (0..4).map(commands).collect();

@@ -55,7 +55,7 @@ async fn binding_writes_to_the_queue_and_reads_the_exchange_in_this_order() {
 }
 
 #[tokio::test]
-async fn what_passes_messages_on_takes_reading_it_and_writing_to_where_they_go() {
+async fn forwarding_requires_read_on_the_source_and_write_on_the_target() {
     for (permissions, what) in [([".*", ".*", "^x$"], "queue 'q'"), ([".*", "^x$", ".*"], "exchange 'dead'")] {
         let node = node(permissions);
         let mut client = poor(&node).await;
@@ -66,7 +66,7 @@ async fn what_passes_messages_on_takes_reading_it_and_writing_to_where_they_go()
 }
 
 #[tokio::test]
-async fn routing_keys_of_topic_exchanges_may_be_limited_and_a_change_counts_at_once() {
+async fn topic_permissions_apply_immediately() {
     let node = node([".*", ".*", ".*"]);
     let mut client = poor(&node).await;
     client.declare(1, "q").await;

@@ -5,7 +5,7 @@ use warren_amqp::{Method, connection, queue};
 use super::super::testing::{Node, short};
 
 #[tokio::test]
-async fn a_node_that_stops_says_so_to_its_clients() {
+async fn a_stopping_node_notifies_its_clients() {
     let node = Node::new();
     let client = node.channel().await;
     node.stop.cancel();
@@ -13,7 +13,7 @@ async fn a_node_that_stops_says_so_to_its_clients() {
 }
 
 #[tokio::test]
-async fn closing_gives_back_what_was_held_and_deletes_what_was_exclusive() {
+async fn closing_requeues_messages_and_deletes_exclusive_queues() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -40,7 +40,7 @@ async fn closing_gives_back_what_was_held_and_deletes_what_was_exclusive() {
 }
 
 #[tokio::test]
-async fn exclusive_queues_go_with_a_connection_that_is_lost() {
+async fn exclusive_queues_of_a_lost_connection_are_deleted() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.send(1, queue::Declare { queue: short("mine"), exclusive: true, nowait: true, ..Default::default() }).await;
@@ -50,7 +50,7 @@ async fn exclusive_queues_go_with_a_connection_that_is_lost() {
 }
 
 #[tokio::test]
-async fn what_was_asked_before_a_close_is_done() {
+async fn commands_before_a_close_are_executed() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.send(1, queue::Declare { queue: short("q"), durable: true, nowait: true, ..Default::default() }).await;

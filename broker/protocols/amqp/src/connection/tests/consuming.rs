@@ -45,7 +45,7 @@ async fn messages_are_delivered_whole_in_order_and_settled() {
 }
 
 #[tokio::test]
-async fn written_deliveries_are_told_once_each() {
+async fn written_deliveries_are_reported_once_each() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -134,7 +134,7 @@ async fn consumers_are_refused_and_cancelled_as_in_rabbitmq() {
 }
 
 #[tokio::test]
-async fn gets_take_one_message_and_recover_gives_all_back() {
+async fn get_fetches_one_message_and_recover_requeues_all() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;

@@ -36,7 +36,7 @@ async fn the_broker_introduces_itself_as_clients_expect() {
 
 /// Links of the first version only take messages from queues of a Warren, which they recognize by `product` alone.
 #[tokio::test]
-async fn links_of_the_first_version_find_a_warren_when_they_come_again() {
+async fn links_of_the_first_release_see_warren_when_they_reconnect() {
     let node = Node::new();
     for (last, link, told_later) in [
         (2, vec![("product", "warren link")], "Warren"),
@@ -79,7 +79,7 @@ async fn a_wrong_password_is_refused_as_the_client_understands_it() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_agreed_on_is_not_allowed() {
+async fn tuning_outside_the_limits_is_rejected() {
     let node = Node::new();
     for (tuned, text) in [
         (
@@ -118,7 +118,7 @@ async fn a_vhost_must_exist_and_be_open_to_the_user() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_says_nothing_is_dropped() {
+async fn a_silent_client_is_dropped_in_the_handshake() {
     let node = Node::new();
     node.raw().expect_end().await;
     let mut client = node.raw();

@@ -26,7 +26,7 @@ async fn expect_no_room(node: &Node, text: &str) {
 }
 
 #[tokio::test]
-async fn connections_beyond_a_limit_are_refused_with_rabbitmqs_words() {
+async fn connections_beyond_a_limit_are_refused_with_rabbitmqs_text() {
     let node = Node::with(Settings { max_connections: 3, ..Settings::default() });
     let first = node.connect().await;
     limit_vhost(&node, Some(1));
@@ -44,7 +44,7 @@ async fn connections_beyond_a_limit_are_refused_with_rabbitmqs_words() {
 }
 
 #[tokio::test]
-async fn what_clients_of_other_nodes_use_counts_as_well() {
+async fn connections_on_other_nodes_count_against_limits() {
     let node = Node::new();
     limit_vhost(&node, Some(3));
     let one = node.connect().await;
@@ -78,7 +78,7 @@ async fn a_users_channels_are_counted_over_all_its_connections() {
 }
 
 #[tokio::test]
-async fn connections_of_whoever_is_gone_are_closed() {
+async fn connections_of_a_deleted_user_are_closed() {
     let node = Node::new();
     let (mine, mut others): (Client, Client) = (node.channel().await, node.connect().await);
     node.registry.close(|_, _| None);

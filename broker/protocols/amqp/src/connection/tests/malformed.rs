@@ -85,7 +85,7 @@ proptest! {
 
     /// Whatever arrives, the connection's task ends without a panic.
     #[test]
-    fn no_input_is_too_strange(chunks in proptest::collection::vec(strange(), 0..12)) {
+    fn arbitrary_input_ends_without_a_panic(chunks in proptest::collection::vec(strange(), 0..12)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         runtime.block_on(async {
             let node = Node::new();

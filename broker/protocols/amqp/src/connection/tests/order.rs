@@ -48,7 +48,7 @@ impl Client {
 }
 
 #[tokio::test]
-async fn who_leaves_hears_of_it_when_the_queue_knows() {
+async fn cancel_and_close_are_confirmed_after_the_queue_has_processed_them() {
     for how in WAYS {
         let node = Node::with(warren_clients::Settings::default());
         let mut client = node.channel().await;
@@ -68,7 +68,7 @@ async fn who_leaves_hears_of_it_when_the_queue_knows() {
 }
 
 #[tokio::test]
-async fn a_queue_that_goes_with_its_last_consumer_is_gone_with_the_answer() {
+async fn an_auto_delete_queue_is_deleted_before_the_reply() {
     for how in WAYS {
         let node = Node::new();
         let mut client = node.channel().await;
@@ -91,7 +91,7 @@ async fn a_queue_that_goes_with_its_last_consumer_is_gone_with_the_answer() {
 }
 
 #[tokio::test]
-async fn a_publisher_that_leaves_deletes_nothing() {
+async fn closing_a_publisher_deletes_no_queue() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare_auto_delete("q").await;
@@ -105,7 +105,7 @@ async fn a_publisher_that_leaves_deletes_nothing() {
 }
 
 #[tokio::test]
-async fn a_queue_on_its_way_out_is_declared_anew() {
+async fn a_queue_that_is_being_deleted_is_declared_again() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare_auto_delete("q").await;
@@ -127,7 +127,7 @@ async fn a_queue_on_its_way_out_is_declared_anew() {
 }
 
 #[tokio::test]
-async fn a_deleted_queue_is_told_before_its_consumers() {
+async fn delete_ok_precedes_consumer_cancellations() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -138,7 +138,7 @@ async fn a_deleted_queue_is_told_before_its_consumers() {
 }
 
 #[tokio::test]
-async fn a_commit_returns_what_has_lost_its_queue() {
+async fn a_commit_returns_messages_whose_queue_was_deleted() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -173,7 +173,7 @@ async fn a_full_channel_holds_back_consumers_that_acknowledge_nothing() {
 }
 
 #[tokio::test]
-async fn a_link_that_is_sent_on_does_not_wait_for_queues_that_are_out_of_reach() {
+async fn a_redirected_link_does_not_wait_for_unreachable_queues() {
     let never = Duration::from_secs(3_600);
     let node =
         Node::with(warren_clients::Settings { close_timeout: never, queue_timeout: never, ..Default::default() });

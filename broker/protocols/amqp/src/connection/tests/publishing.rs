@@ -52,7 +52,7 @@ async fn late_answers_to_an_earlier_use_of_a_channel_number_confirm_nothing() {
 }
 
 #[tokio::test]
-async fn a_publish_that_cannot_be_closes_the_channel_with_rabbitmqs_words() {
+async fn an_invalid_publish_closes_the_channel_with_rabbitmqs_text() {
     let node = Node::new();
     let mut client = node.channel().await;
     let internal =
@@ -74,7 +74,7 @@ async fn a_publish_that_cannot_be_closes_the_channel_with_rabbitmqs_words() {
 }
 
 #[tokio::test]
-async fn publishes_without_answers_stop_the_reading_until_they_are_answered() {
+async fn unconfirmed_publishes_pause_reading() {
     let node = Node::with(Settings { publish_budget: 100_000, ..Settings::default() });
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -112,7 +112,7 @@ async fn an_alarm_holds_back_publishers_only() {
 /// The connection is not read, but its end is noticed. Otherwise its input would keep using the
 /// memory that the alarm is about.
 #[tokio::test]
-async fn who_goes_away_during_an_alarm_is_let_go() {
+async fn a_disconnect_during_an_alarm_is_detected() {
     let node = Node::new();
     let mut client = node.raw_over_tcp().await;
     client.open("guest", "/").await;

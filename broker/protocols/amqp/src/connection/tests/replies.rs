@@ -41,7 +41,7 @@ impl Client {
 }
 
 #[tokio::test]
-async fn a_reply_goes_to_the_channel_that_asked_for_as_long_as_it_is_there() {
+async fn a_reply_reaches_its_requester_while_the_channel_is_open() {
     let node = Node::new();
     let (mut requester, mut replier) = (node.channel().await, node.channel().await);
     requester.declare(1, "rpc").await;
@@ -83,7 +83,7 @@ async fn a_reply_goes_to_the_channel_that_asked_for_as_long_as_it_is_there() {
 }
 
 #[tokio::test]
-async fn direct_replies_are_refused_in_rabbitmqs_words() {
+async fn direct_replies_are_refused_in_rabbitmqs_text() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.publish(1, to_queue("rpc"), &request(), b"ask").await;

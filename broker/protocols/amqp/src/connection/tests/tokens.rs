@@ -29,7 +29,7 @@ fn renewed(token: &str) -> connection::UpdateSecret {
 }
 
 #[tokio::test]
-async fn a_token_says_what_its_user_may_do() {
+async fn a_token_determines_the_permissions() {
     let node = Node::new();
     let mut client = opened(&node, &token("shop", "rabbitmq.configure:*/shop-* rabbitmq.read:*/*", 60.0)).await;
     client.declare(1, "shop-1").await;

@@ -27,7 +27,7 @@ async fn declarations_are_answered_with_counts_and_an_empty_name_means_the_last(
 }
 
 #[tokio::test]
-async fn what_follows_a_declaration_waits_for_it_and_other_channels_do_not() {
+async fn a_declaration_blocks_only_its_own_channel() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.open_channel(2).await;
@@ -41,7 +41,7 @@ async fn what_follows_a_declaration_waits_for_it_and_other_channels_do_not() {
 }
 
 #[tokio::test]
-async fn topology_errors_have_rabbitmqs_codes_and_words() {
+async fn topology_errors_have_rabbitmqs_codes_and_texts() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -85,7 +85,7 @@ async fn topology_errors_have_rabbitmqs_codes_and_words() {
 }
 
 #[tokio::test]
-async fn users_do_only_what_they_may() {
+async fn permissions_are_enforced() {
     let node = Node::new();
     let permissions =
         Permissions { configure: Pattern::new("^mine"), write: Pattern::new("^mine"), read: Pattern::new("") };

@@ -32,7 +32,7 @@ impl Client {
 }
 
 #[tokio::test]
-async fn publishes_go_out_with_the_commit_and_unroutable_ones_come_back_then() {
+async fn publishes_are_sent_or_returned_at_the_commit() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -101,7 +101,7 @@ async fn a_commit_is_answered_when_all_queues_have_confirmed() {
 }
 
 #[tokio::test]
-async fn acknowledgements_count_from_the_commit_and_a_rollback_takes_them_back() {
+async fn acknowledgements_apply_at_the_commit_and_a_rollback_discards_them() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -133,7 +133,7 @@ async fn acknowledgements_count_from_the_commit_and_a_rollback_takes_them_back()
 }
 
 #[tokio::test]
-async fn an_acknowledgement_may_be_said_only_once_in_a_transaction() {
+async fn a_delivery_can_be_acknowledged_only_once_in_a_transaction() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -168,7 +168,7 @@ async fn transactions_and_confirms_exclude_each_other() {
 }
 
 #[tokio::test]
-async fn a_transaction_gathers_no_more_than_its_budget() {
+async fn a_transaction_cannot_exceed_its_budget() {
     let node = Node::with(Settings { transaction_budget: 10_000, ..Settings::default() });
     let mut client = node.channel().await;
     client.declare(1, "q").await;
@@ -179,7 +179,7 @@ async fn a_transaction_gathers_no_more_than_its_budget() {
 }
 
 #[tokio::test]
-async fn an_answer_that_came_late_names_its_method() {
+async fn an_asynchronous_error_names_its_method() {
     let node = Node::new();
     let mut client = node.channel().await;
     client.send(1, queue::Declare { queue: short("amq.x"), ..Default::default() }).await;
