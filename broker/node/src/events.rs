@@ -1,4 +1,4 @@
-//! Passes what happens in the cluster on to the routes, and to the shards that hold the queues.
+//! Forwards changes of the catalog, the lease and the peer connections to the routing table and the shards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::{Input, QueueInfo};
 
-/// Passes changes of the applied catalog on to routes and shards, in order.
+/// Forwards changes of the applied catalog to routes and shards, in order.
 pub(super) struct CatalogEvents {
     routes: Arc<Routes>,
     shards: Shards,
@@ -31,7 +31,7 @@ pub(super) struct CatalogEvents {
     known: Mutex<BTreeSet<QueueId>>,
     /// Notified whenever a client may have lost the right to be connected.
     users: watch::Sender<()>,
-    heard: Arc<Events>,
+    events: Arc<Events>,
     exchange_tallies: Arc<ExchangeTallies>,
     /// Whether the shards have the rules of a standby site.
     passive: AtomicBool,
@@ -44,7 +44,7 @@ impl CatalogEvents {
         routes: Arc<Routes>,
         shards: Shards,
         users: watch::Sender<()>,
-        heard: Arc<Events>,
+        events: Arc<Events>,
         exchange_tallies: Arc<ExchangeTallies>,
     ) -> Self {
         let known = shards.recovered().iter().copied().collect();
@@ -53,7 +53,7 @@ impl CatalogEvents {
             shards,
             known: Mutex::new(known),
             users,
-            heard,
+            events,
             exchange_tallies,
             passive: AtomicBool::new(false),
             rules: Mutex::default(),
@@ -95,9 +95,9 @@ impl CatalogEvents {
 impl Observer for CatalogEvents {
     fn reset(&self, state: &State) {
         self.routes.reset(state);
-        self.heard.look(state);
+        self.events.look(state);
         self.users.send_replace(());
-        // A queue id that the catalog has not given yet is unknown so far, not deleted (§5.6).
+        // A queue id that the catalog has not assigned yet is unknown, not deleted (§5.6).
         let gone = |queue: &QueueId| *queue < state.next_queue() && state.queue(*queue).is_none();
         let deleted: Vec<QueueId> = self.known.lock().iter().copied().filter(gone).collect();
         deleted.into_iter().for_each(|queue| self.deleted(queue));
@@ -113,7 +113,7 @@ impl Observer for CatalogEvents {
 
     fn applied(&self, state: &State, changes: &[Change]) {
         self.routes.applied(state, changes);
-        self.heard.look(state);
+        self.events.look(state);
         for change in changes {
             match change {
                 Change::Queue(queue) => self.queue(state, *queue),
@@ -161,7 +161,7 @@ fn forward<T: Send + Sync + 'static>(
     });
 }
 
-/// Tells the shards of connections to other nodes, and tells membership which ones broke: a
+/// Notifies the shards of connections to other nodes, and membership of those that broke: a
 /// killed process resets its connections long before gossip notices its absence (§6.1).
 pub(super) struct PeerEvents {
     shards: Shards,
@@ -181,7 +181,7 @@ impl PeerEvents {
         catalog.node(node).map_or_else(|| format!("{:016x}", node.0), |node| node.name.clone())
     }
 
-    fn tell(&self, change: impl FnOnce(&mut BTreeSet<Process>)) {
+    fn update_links(&self, change: impl FnOnce(&mut BTreeSet<Process>)) {
         let mut linked = self.linked.lock();
         change(&mut linked);
         self.membership.set_links(linked.iter().map(|process| process.node).collect());
@@ -190,7 +190,7 @@ impl PeerEvents {
 
 impl LinkEvents for PeerEvents {
     fn up(&self, process: Process, link: LinkHandle) {
-        self.tell(|linked| {
+        self.update_links(|linked| {
             linked.insert(process);
         });
         info!(node = self.name(process.node), "connected to peer");
@@ -199,7 +199,7 @@ impl LinkEvents for PeerEvents {
     }
 
     fn down(&self, process: Process) {
-        self.tell(|linked| {
+        self.update_links(|linked| {
             linked.remove(&process);
         });
         info!(node = self.name(process.node), "disconnected from peer");

@@ -13,7 +13,7 @@ pub fn from_wire(table: &FieldTable) -> Arguments {
     arguments
 }
 
-/// Converts one value. Octets are copied, so that no read buffer is kept alive.
+/// Converts one value. Bytes are copied, so that no read buffer is kept alive.
 #[must_use]
 pub fn value_from_wire(value: Wire) -> Value {
     let detached = |octets: bytes::Bytes| bytes::Bytes::copy_from_slice(&octets);

@@ -1,5 +1,5 @@
 //! How many files and sockets the process may have open (`ulimit -n`, systemd's `LimitNOFILE`), and
-//! how they are shared out among the parts of a node. Whatever clients do, some are left for the
+//! how they are divided among the parts of a node. Whatever clients do, some are left for the
 //! store and the other nodes.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -23,7 +23,7 @@ pub fn limit() -> usize {
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(PLENTY).min(PLENTY)
 }
 
-/// How many are open, if the system tells.
+/// The number of open descriptors, if the system reports it.
 #[must_use]
 pub fn open() -> Option<usize> {
     // One of them is the directory that is being read.

@@ -9,7 +9,7 @@ use bcrypt::HashParts;
 use md5::Md5;
 use sha2::{Digest, Sha256, Sha512};
 
-/// The octets of salt in front of RabbitMQ's hashes.
+/// The length of the salt that precedes RabbitMQ's hashes.
 const SALT: usize = 4;
 
 /// The name of our own algorithm where RabbitMQ names one of its own.
@@ -24,7 +24,7 @@ const BCRYPT_MARK: &str = "$2";
 /// The highest cost of a bcrypt hash. Each step doubles the time of a login, and here it is seconds.
 const MOST_COST: u32 = 15;
 
-/// RabbitMQ's algorithms, each with the length of its hashes in octets.
+/// RabbitMQ's algorithms, each with the length of its hashes in bytes.
 const KNOWN: [(&str, usize); 3] = [
     ("rabbit_password_hashing_sha256", 32),
     ("rabbit_password_hashing_sha512", 64),
@@ -50,7 +50,7 @@ pub enum ForeignHashError {
 
 /// Converts a hash for the catalog, from base64 and RabbitMQ's name of the algorithm, or as bcrypt
 /// writes it. An empty hash belongs to a user who cannot log in with a password. If no algorithm is
-/// named, the hash itself tells.
+/// named, the hash determines it.
 ///
 /// # Errors
 /// See [`ForeignHashError`].
@@ -107,7 +107,7 @@ pub(crate) fn matches(kept: &str, password: &[u8]) -> Option<bool> {
         "rabbit_password_hashing_sha512" => Sha512::digest(&salted).to_vec(),
         _ => Sha256::digest(&salted).to_vec(),
     };
-    // Compares in constant time, so that the duration does not tell how much is correct.
+    // Compares in constant time, so that the duration does not reveal how much is correct.
     Some(found.len() == expected.len() && found.iter().zip(expected).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0)
 }
 

@@ -6,14 +6,14 @@ use warren_amqp::FieldTable;
 pub const PRODUCT: &str = "product";
 /// The property with the product's version.
 pub const VERSION: &str = "version";
-/// The property that says which broker it really is.
+/// The property that identifies the actual broker.
 pub const BROKER: &str = "broker";
 /// Its value for Warren.
 pub const WARREN: &str = "Warren";
 /// The product name of Warren's links.
 pub const LINK_PRODUCT: &str = "warren link";
 
-/// Whether a broker with these properties is a Warren. Early versions say so in `product`.
+/// Whether a broker with these properties is a Warren. Early versions identify themselves in `product`.
 #[must_use]
 pub fn is_warren(server: &FieldTable) -> bool {
     says(server, BROKER, WARREN) || says(server, PRODUCT, WARREN)

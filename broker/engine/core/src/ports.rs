@@ -107,7 +107,7 @@ pub trait Routing: Send + Sync {
     /// Whether copies of the vhost's messages go to `amq.rabbitmq.trace`.
     fn is_traced(&self, vhost: &str) -> bool;
 
-    /// Whether this exchange routes by more than routing keys. If so, every message must be routed anew.
+    /// Whether this exchange routes by more than routing keys. If so, every message must be routed individually.
     fn reads_properties(&self, vhost: &str, exchange: &str) -> bool;
 
     /// The queues that a message with these routing keys reaches, sorted and without duplicates;

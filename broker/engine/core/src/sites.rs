@@ -15,7 +15,7 @@ pub const FOR_SITE: &str = "x-warren-site";
 const DRAIN: &str = "site-drain";
 /// The component of the parameters that give sites up for lost. Their names are the sites' names.
 const LOST: &str = "site-lost";
-/// The server property that says whether this site is drained.
+/// The server property that indicates whether this site is drained.
 pub const DRAINED: &str = "site_drained";
 
 /// The site that a queue's messages are for, if it is a link queue.
@@ -88,13 +88,13 @@ pub fn drained(catalog: &State) -> Vec<ParameterKey> {
     catalog.parameters().of(DRAIN).map(|(key, _)| key.clone()).collect()
 }
 
-/// Whether clients of a vhost are turned away because this site is drained.
+/// Whether clients of a vhost are rejected because this site is drained.
 #[must_use]
 pub fn turns_away(catalog: &State, vhost: &str) -> bool {
     catalog.parameters().get(&drain_key(vhost)).is_some()
 }
 
-/// Tells clients of a vhost where to connect while this site, `cluster`, is drained.
+/// The message that redirects clients of a vhost while this site, `cluster`, is drained.
 #[must_use]
 pub fn turned_away(catalog: &State, cluster: &str, vhost: &str) -> Option<String> {
     if !turns_away(catalog, vhost) {

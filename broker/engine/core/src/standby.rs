@@ -7,7 +7,7 @@ use warren_catalog::{ParameterKey, State};
 /// The component of the parameter.
 pub const COMPONENT: &str = "standby";
 
-/// What a site does.
+/// A site's role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Role {
@@ -37,5 +37,5 @@ pub fn is_passive(catalog: &State) -> bool {
     !catalog.parameters().get(&key()).is_none_or(is_active)
 }
 
-/// What clients of such a site are told.
+/// The message with which such a site rejects clients.
 pub const TURNED_AWAY: &str = "this site is a standby; connect to the active site";

@@ -1,4 +1,4 @@
-//! Counts what a node's clients have done since it started. Connections and channels keep their own
+//! Counters of client activity since the node started. Connections and channels keep their own
 //! counts and add them to the node's once per turn, so that messages touch no shared counters.
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ macro_rules! tally {
 tally! {
     /// Connections that were opened to a vhost.
     connections,
-    /// Those of them that have ended.
+    /// Connections that were closed.
     connections_closed,
     /// Channels opened.
     channels,
@@ -37,17 +37,17 @@ tally! {
     channels_closed,
     /// Consumers that were started.
     consumers,
-    /// Those of them that have ended.
+    /// Consumers that have ended.
     consumers_closed,
     /// Messages published.
     published,
-    /// Those of them that are to be confirmed.
+    /// Messages published in confirm mode.
     to_confirm,
-    /// Queues that they reached, added up.
+    /// Messages routed, counted once per destination.
     routed,
     /// Channels that have published something.
     publishers,
-    /// Those of them that are closed.
+    /// Channels that have published and are closed.
     publishers_closed,
     /// Publishes confirmed to clients that asked for confirms.
     confirmed,
@@ -59,23 +59,23 @@ tally! {
     dropped,
     /// Messages delivered to consumers or by `basic.get`.
     delivered,
-    /// Those of them that went to consumers without acknowledgements.
+    /// Messages delivered to consumers without acknowledgements.
     delivered_no_ack,
-    /// Those of them that were delivered by `basic.get`.
+    /// Messages fetched with `basic.get`.
     got,
-    /// Those of the latter that need no acknowledgement.
+    /// Messages fetched without acknowledgement.
     got_no_ack,
     /// How often `basic.get` found nothing.
     got_nothing,
     /// Deliveries of messages that may have been delivered before.
     redelivered,
-    /// Messages acknowledged, or rejected for good.
+    /// Messages acknowledged, or rejected without requeue.
     acked,
     /// Messages returned to their queues.
     requeued,
     /// Queues that clients declared, whether they existed before or not.
     queues_declared,
-    /// Queues that were created by that.
+    /// Queues that these declarations created.
     queues_created,
     /// Queues that clients deleted.
     queues_deleted,
@@ -106,7 +106,7 @@ impl std::iter::Sum for Tally {
     }
 }
 
-/// The tallies of all connections added up, including those that have ended.
+/// The sums of the counters of many connections, including closed ones.
 #[derive(Debug, Default)]
 pub struct Tallies([AtomicU64; Tally::FIELDS]);
 
@@ -121,7 +121,7 @@ impl Tallies {
         }
     }
 
-    /// The present sums.
+    /// The current sums.
     #[must_use]
     pub fn sum(&self) -> Tally {
         let mut tally = Tally::default();
@@ -137,7 +137,7 @@ impl Tallies {
 pub struct ExchangeTally {
     /// Messages published.
     pub published: AtomicU64,
-    /// Queues that they reached, added up.
+    /// Messages routed, counted once per destination.
     pub routed: AtomicU64,
 }
 
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_taken_is_summed_once() {
+    fn counts_are_added_only_once() {
         let tallies = Tallies::default();
         let mut mine = Tally { published: 3, requeued: 1, ..Tally::default() };
         tallies.take(&mut mine);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_that_is_gone_is_forgotten() {
+    fn counters_of_a_deleted_exchange_are_removed() {
         let tallies = ExchangeTallies::default();
         tallies.of("/", "a").published.fetch_add(2, Relaxed);
         tallies.of("/", "b");

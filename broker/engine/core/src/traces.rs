@@ -10,7 +10,7 @@ use rustc_hash::FxHashSet;
 use warren_replication::types::QueueId;
 use warren_shard::step::Trace;
 
-/// The most notes that a node keeps: about 20 MB.
+/// The maximum number of notes that a node retains: about 20 MB.
 const MOST: usize = 100_000;
 
 /// Something that happened to messages of a queue.
@@ -20,7 +20,7 @@ pub struct Noted {
     pub at: SystemTime,
     /// The queue.
     pub queue: QueueId,
-    /// What happened.
+    /// The event.
     pub trace: Trace,
 }
 
@@ -38,7 +38,7 @@ impl Traces {
         notes.drain(..excess);
     }
 
-    /// What happened to the messages with this `message-id`, in order.
+    /// The events of the messages with this `message-id`, in order.
     #[must_use]
     pub fn of(&self, id: &[u8]) -> Vec<Noted> {
         let notes = self.0.lock();

@@ -115,7 +115,7 @@ fn given<const N: usize>(limits: [(&'static str, Option<u64>); N]) -> Vec<(&'sta
 }
 
 fn is_told_otherwise(key: &ParameterKey) -> bool {
-    // A site's role holds a password. The audit log tells who changes it.
+    // A site's role holds a password. The audit log records who changes it.
     [POLICY_COMPONENT, OPERATOR_POLICY_COMPONENT, vhosts::COMPONENT, standby::COMPONENT]
         .contains(&key.component.as_str())
 }
@@ -202,7 +202,7 @@ fn json(value: &Json) -> Value {
     }
 }
 
-/// A text as it is, or a URI without its password: whoever listens need not be an administrator.
+/// A text as it is, or a URI without its password: a subscriber need not be an administrator.
 fn without_password(said: &str) -> Cow<'_, str> {
     let found = said.split_once("://").and_then(|(scheme, rest)| {
         let (login, host) = rest.rsplit_once('@')?;
@@ -212,7 +212,7 @@ fn without_password(said: &str) -> Cow<'_, str> {
     found.map_or(Cow::Borrowed(said), Cow::Owned)
 }
 
-/// The events for one change. `among` are all changes of the command, which tell the names of deleted queues.
+/// The events for one change. `among` are all changes of the command, which contain the names of deleted queues.
 fn told(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
     match change {
         Change::Vhost(name) => {

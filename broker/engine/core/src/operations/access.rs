@@ -26,7 +26,7 @@ pub struct Access {
     is_link: bool,
 }
 
-/// What another site's link was told when it connected.
+/// The state that was announced to another site's link when it connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Visitor {
     /// Whether this site was drained.

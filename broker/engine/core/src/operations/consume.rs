@@ -12,7 +12,7 @@ use warren_replication::types::{Offset, QueueId};
 use super::{OperationError, Operations};
 use crate::sites;
 
-/// The argument that says where a consumer of a stream begins.
+/// The argument that selects where a consumer of a stream begins.
 const OFFSET: &str = "x-stream-offset";
 /// The argument that asks for the consumer to be cancelled when the queue's leader changes.
 const CANCEL_ON_FAILOVER: &str = "x-cancel-on-ha-failover";
@@ -29,7 +29,7 @@ pub struct Consuming<'a> {
     pub arguments: &'a Arguments,
     /// Messages count as acknowledged when they are sent.
     pub no_ack: bool,
-    /// The most unacknowledged messages, 0 = no limit.
+    /// The maximum number of unacknowledged messages; 0 means no limit.
     pub prefetch: u32,
     /// The prefetch limit applies to all consumers of the channel together (`global` in `basic.qos`).
     pub shares_prefetch: bool,

@@ -1,4 +1,4 @@
-//! What users do, whatever protocol they speak. Each operation is checked against the user's
+//! The operations of users, independent of their protocol. Each operation is checked against the user's
 //! permissions and the catalog. If it changes the catalog, the result is a command to propose.
 //!
 //! - `access.rs`: a principal in one virtual host, which every operation needs
