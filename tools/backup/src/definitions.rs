@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
+use warren_http_client::model::NATIVE_POLICY;
 
 use super::manifest::Scope;
 
@@ -58,7 +59,7 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
         for row in all[kind].as_array().into_iter().flatten() {
             match (known.get(&key(row)), says) {
                 (None, _) => new.push(row.clone()),
-                (Some(known), Some((_, says))) if *known != row => differ.push(format!("{says} {}", row["name"])),
+                (Some(known), Some((_, says))) if **known != exported(row) => differ.push(format!("{says} {}", row["name"])),
                 _ => {}
             }
         }
@@ -67,6 +68,16 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
     // Binding the same again changes nothing.
     lacking.insert("bindings".to_owned(), all["bindings"].take());
     (lacking.into(), differ)
+}
+
+/// A row of a backup as a cluster exports it: without the native form of a policy.
+fn exported(row: &Value) -> Value {
+    let mut row = row.clone();
+    // An operator policy is the value of a parameter.
+    for policy in ["", "/value"] {
+        row.pointer_mut(policy).and_then(Value::as_object_mut).map(|policy| policy.remove(NATIVE_POLICY));
+    }
+    row
 }
 
 #[cfg(test)]

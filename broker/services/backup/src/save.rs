@@ -109,7 +109,8 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
     if let Some(vhost) = scope.vhost {
         catalog.vhost(vhost).map_err(BackupError::UnknownVhost)?;
     }
-    let definitions = warren_definitions::export(&catalog, &name, version, None);
+    let mut definitions = warren_definitions::export(&catalog, &name, version, None);
+    warren_definitions::attach_native_policies(&catalog, &mut definitions);
     let mut selection = Selection {
         plan: BackupPlan { cluster: name, number: cluster.cluster_number(), time: 0, definitions, queues: Vec::new() },
         epochs: Vec::new(),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use warren_broker::ports::ProposalError;
-use warren_http_client::model::Remark;
+use warren_http_client::model::{NATIVE_POLICY, Remark};
 use warren_policy_file::InvalidPolicy;
 
 /// An error in the JSON form of one object.
@@ -57,6 +57,9 @@ pub enum InputError {
         /// The permitted keys.
         allowed: &'static [&'static str],
     },
+    /// The native form of a policy is damaged, or the other fields were edited.
+    #[error("`{NATIVE_POLICY}` does not match this policy: remove the field to import the other settings")]
+    NativePolicy,
     /// A policy is invalid.
     #[error("Validation failed\n\n{0}\n")]
     Policy(#[from] InvalidPolicy),

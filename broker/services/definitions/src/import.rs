@@ -22,7 +22,7 @@ use warren_service::{Cluster, globals};
 use crate::error::{ImportError, InputError};
 use crate::fields::{Body, Field, Kind, optional, required};
 use crate::location::{Location, Locations};
-use crate::{arguments, limits, notes, parameters, permissions, policies, users, vhosts};
+use crate::{arguments, limits, native, notes, parameters, permissions, policies, users, vhosts};
 
 /// How many changes are proposed concurrently.
 const MAX_IN_FLIGHT: usize = 256;
@@ -376,8 +376,14 @@ impl Import {
 
     fn policy(&mut self, row: Map<String, Value>, operator: bool, location: Location) -> Result<(), EntryError> {
         let vhost = self.vhost(&row)?;
+        let native = native::read(&row)?;
         let body = Body::of(row, &[&[NAMED], policies::FIELDS].concat())?;
         let name = body.text_or_empty("name").to_owned();
+        if let Some(policy) = native {
+            // Like all policies of a policy file, it has no parameter with its written form.
+            self.policies.insert((vhost.clone(), name.clone(), operator), Policy { vhost, name, operator, ..policy });
+            return Ok(());
+        }
         let (policy, written) = policies::read(&vhost, &name, operator, &body)?;
         if let Ok(definition) = serde_json::from_value(body.any("definition")) {
             let notes = notes::of_policy(&definition, &policy);

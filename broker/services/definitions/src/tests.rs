@@ -6,7 +6,7 @@ use warren_catalog::Command;
 use warren_http_client::model::Imported;
 use warren_service::testing::FakeCluster;
 
-use crate::{Import, export, load};
+use crate::{Import, attach_native_policies, export, load};
 
 fn broker() -> Value {
     let policy = |name: &str, definition: Value| json!({"vhost": "shop", "name": name, "pattern": "^orders", "apply-to": "queues", "priority": 1, "definition": definition});
@@ -128,6 +128,33 @@ async fn an_own_policy_survives_its_own_export() {
     assert_eq!(exported["policies"][0]["definition"], json!({"ha-mode": "exactly", "ha-params": 3}));
     assert_eq!(import(&cluster, &exported).await.changes, 0);
     assert_eq!(cluster.catalog().policies().iter().cloned().collect::<Vec<_>>(), policies);
+}
+
+#[tokio::test]
+async fn policies_of_a_file_are_restored_unchanged_in_a_new_cluster() {
+    let file = r#"
+        policy = [
+            { name = "mirror", pattern = "^a", mode = "mirror", mirror = { replicas = 3, min-in-sync = 2 } },
+            { name = "pair", pattern = "^b", mode = "primary-backup", primary-backup = { nodes = ["here", "b"] } },
+            { name = "plain", pattern = "^c", definition = { max-length = 5 } },
+        ]"#;
+    let policies = warren_policy_file::parse(std::path::Path::new("p.toml"), file.to_owned()).unwrap().policies;
+    let (old, new) = (FakeCluster::new(), FakeCluster::new());
+    old.agree(&Command::ApplyPolicies { revision: 1, policies: policies.clone() });
+    let mut saved = export(&old.catalog(), "fake", "3.13.7", None);
+    attach_native_policies(&old.catalog(), &mut saved);
+    let is_native = |index: usize| saved["policies"][index].get("warren_policy").is_some();
+    assert_eq!([0, 1, 2].map(is_native), [true, true, false]);
+
+    for (key, value) in [("priority", json!(7)), ("warren_policy", json!("AAAA"))] {
+        let mut edited = saved.clone();
+        edited["policies"][0][key] = value;
+        let error = load(&new, edited.to_string()).await.unwrap_err().to_string();
+        assert!(error.contains("policies[0]: `warren_policy` does not match"), "{error}");
+    }
+    import(&new, &saved).await;
+    assert_eq!(new.catalog().policies().iter().cloned().collect::<Vec<_>>(), policies);
+    assert_eq!(import(&new, &saved).await.changes, 0);
 }
 
 #[tokio::test]

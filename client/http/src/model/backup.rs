@@ -1,9 +1,13 @@
-//! What the API says of backups.
+//! The JSON types of backups.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What a backup is of. The messages follow in the same answer.
+/// The field that a policy has in a backup's definitions if RabbitMQ's keys cannot express all its settings.
+/// The value is opaque.
+pub const NATIVE_POLICY: &str = "warren_policy";
+
+/// The contents of a backup. The messages follow in the same response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BackupPlan {
     /// The cluster's name.

@@ -21,6 +21,7 @@ use crate::auth::User;
 use crate::error::ApiError;
 use crate::handlers::exchanges::name_of;
 use crate::handlers::queues::change::arguments_of;
+use crate::handlers::ids;
 use crate::listing::Listing;
 use crate::state::Api;
 
@@ -58,9 +59,8 @@ fn properties_key(routing_key: &str, arguments: &Arguments) -> String {
     if arguments.is_empty() {
         return if key.is_empty() { "~".to_owned() } else { key };
     }
-    // FNV-1a over the arguments in their order. It must not change, because tools store these keys.
     let text = to_json(arguments).to_string();
-    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, octet| (hash ^ u32::from(octet)).wrapping_mul(0x0100_0193));
+    let hash = ids::hash(text.bytes());
     format!("{key}~{}", URL_SAFE_NO_PAD.encode(hash.to_be_bytes()))
 }
 

@@ -18,6 +18,7 @@ use crate::auth::User;
 use crate::error::ApiError;
 use crate::handlers::health::date;
 use crate::handlers::parameters;
+use crate::handlers::ids;
 use crate::listing::Listing;
 use crate::peers;
 use crate::peers::Responses;
@@ -113,9 +114,7 @@ fn shown(row: &LinkRow) -> Value {
     shown[what] = row.name.as_str().into();
     shown[format!("upstream_{what}")] = end(&format!("src_{what}"));
     shown["uri"] = end("src_uri");
-    // RabbitMQ has fewer states.
-    let is_up = ["running", "idle", "blocked", "waiting"].contains(&row.state.as_str());
-    shown["status"] = if is_up { "running" } else { "starting" }.into();
+    shown["status"] = rabbitmq_status(&row.state).into();
     if let Some(error) = &row.last_error {
         shown["error"] = error.as_str().into();
     }
@@ -123,11 +122,20 @@ fn shown(row: &LinkRow) -> Value {
     shown
 }
 
+/// Maps the state of a federation link to RabbitMQ's fewer states.
+fn rabbitmq_status(state: &str) -> &'static str {
+    match state {
+        "running" | "idle" | "blocked" => "running",
+        // The link has failed and waits to reconnect.
+        "waiting" => "error",
+        _ => "starting",
+    }
+}
+
 /// RabbitMQ's short name for a link of federation.
 fn id_of(row: &LinkRow) -> String {
     let id = [&row.vhost, &row.name, row.upstream.as_ref().unwrap_or(&row.kind)];
-    let octets = id.into_iter().flat_map(|text| text.bytes().chain([0]));
-    let id = octets.fold(0x811c_9dc5_u32, |hash, octet| (hash ^ u32::from(octet)).wrapping_mul(0x0100_0193));
+    let id = ids::hash(id.into_iter().flat_map(|text| text.bytes().chain([0])));
     format!("{id:08x}")
 }
 
@@ -199,9 +207,13 @@ pub(crate) async fn federation_of_vhost(
     list.answer(some(&api, &user, Some(&vhost), is_federation).await?)
 }
 
+fn is_down(row: &Value) -> bool {
+    row["status"] != "running"
+}
+
 async fn down(api: &Api, user: &User, vhost: Option<&str>, list: &Listing) -> Result<Response, ApiError> {
     let mut rows = some(api, user, vhost, is_federation).await?;
-    rows.retain(|row| row["status"] != "running");
+    rows.retain(is_down);
     list.answer(rows)
 }
 
@@ -287,4 +299,32 @@ pub(crate) async fn restart_federation(
     let kind = if is_exchange { Kind::ExchangeFederation } else { Kind::QueueFederation };
     let key = LinkKey { kind, vhost, name: row.name, upstream: row.upstream.unwrap_or_default() };
     restart(&api, &user, &key).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use warren_links::Condition;
+
+    use super::*;
+
+    #[test]
+    fn a_federation_link_that_waits_to_reconnect_is_down() -> Result<(), serde_json::Error> {
+        for (condition, expected) in [
+            (Condition::Waiting, true),
+            (Condition::Starting, true),
+            (Condition::Terminated, true),
+            (Condition::Running, false),
+            (Condition::Idle, false),
+            (Condition::Blocked(String::new()), false),
+        ] {
+            let row: LinkRow = serde_json::from_value(json!({
+                "kind": Kind::QueueFederation.name(), "name": "q", "vhost": "/", "type": "static", "node": "a",
+                "state": condition.word(), "why": "", "since": 0, "moved": 0, "bytes": 0, "rate": 0.0,
+                "unconfirmed": 0, "refused": 0, "failures": 1,
+            }))?;
+            assert_eq!(is_down(&shown(&row)), expected, "{condition:?}");
+        }
+        Ok(())
+    }
 }

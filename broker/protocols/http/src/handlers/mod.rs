@@ -12,6 +12,7 @@ pub(crate) mod degraded;
 pub(crate) mod drills;
 pub(crate) mod exchanges;
 pub(crate) mod health;
+mod ids;
 pub(crate) mod leaders;
 pub(crate) mod limits;
 pub(crate) mod links;

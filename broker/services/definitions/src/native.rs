@@ -1,0 +1,52 @@
+//! Preserves policy settings that RabbitMQ's keys cannot express, such as `min-in-sync`. Such a policy gets
+//! the additional field [`NATIVE_POLICY`]: its encoding in the catalog, which all later versions can read.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value, json};
+use warren_catalog::State;
+use warren_http_client::model::NATIVE_POLICY;
+use warren_policy::Policy;
+
+use crate::error::InputError;
+use crate::fields::Body;
+use crate::policies;
+
+/// Adds the native form to every policy in an export that an import would otherwise change.
+pub fn attach_native_policies(catalog: &State, definitions: &mut Value) {
+    for policy in catalog.policies().iter() {
+        let is_named = |row: &&mut Value| row["vhost"] == *policy.vhost && row["name"] == *policy.name;
+        let row = if policy.operator {
+            let mut rows = definitions["parameters"].as_array_mut().into_iter().flatten();
+            rows.find(|row| row["component"] == policies::OPERATORS && is_named(row)).map(|row| &mut row["value"])
+        } else {
+            definitions["policies"].as_array_mut().into_iter().flatten().find(is_named)
+        };
+        let Some(Value::Object(row)) = row else { continue };
+        let imported = Body::of(row.clone(), policies::FIELDS)
+            .and_then(|body| policies::read(&policy.vhost, &policy.name, policy.operator, &body));
+        if !imported.is_ok_and(|(imported, _)| imported.for_version(catalog.version()) == *policy)
+            && let Ok(encoded) = postcard::to_stdvec(policy)
+        {
+            row.insert(NATIVE_POLICY.to_owned(), STANDARD.encode(encoded).into());
+        }
+    }
+}
+
+/// Reads the native form in a policy's entry, if it has one.
+pub(crate) fn read(row: &Map<String, Value>) -> Result<Option<Policy>, InputError> {
+    let Some(encoded) = row.get(NATIVE_POLICY) else { return Ok(None) };
+    let bytes = encoded.as_str().and_then(|text| STANDARD.decode(text).ok());
+    let policy = bytes.and_then(|bytes| postcard::from_bytes::<Policy>(&bytes).ok());
+    // Edits of the readable fields must not be ignored.
+    let matches = |policy: &Policy| {
+        let readable = [
+            ("pattern", json!(policy.pattern)),
+            ("priority", json!(policy.priority)),
+            ("apply-to", json!(policy.apply_to.name())),
+            ("definition", json!(policy.definition())),
+        ];
+        readable.iter().all(|(key, value)| row.get(*key) == Some(value))
+    };
+    policy.filter(matches).map(Some).ok_or(InputError::NativePolicy)
+}
