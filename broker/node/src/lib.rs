@@ -289,7 +289,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let local =
         clients::LocalBroker { clients: Arc::clone(&client_layer), amqp: Arc::clone(&amqp), stop: closing.clone() };
     let connector = warren_links::Connector::of(Arc::new(local));
-    let kept = tokio::spawn(warren_links::keep(
+    let kept = tokio::spawn(warren_links::supervise(
         Arc::clone(&node.remote),
         membership.clone(),
         config.cluster.name.clone(),
@@ -297,7 +297,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
         shards.clone(),
         links_stop.clone(),
     ));
-    let prepared = tokio::spawn(warren_prepared::keep(membership.clone(), connector, links_stop.clone()));
+    let prepared = tokio::spawn(warren_prepared::supervise(membership.clone(), connector, links_stop.clone()));
     let listening: Vec<_> = amqp_listeners
         .into_iter()
         .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))

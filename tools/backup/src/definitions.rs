@@ -59,7 +59,9 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
         for row in all[kind].as_array().into_iter().flatten() {
             match (known.get(&key(row)), says) {
                 (None, _) => new.push(row.clone()),
-                (Some(known), Some((_, says))) if **known != exported(row) => differ.push(format!("{says} {}", row["name"])),
+                (Some(known), Some((_, says))) if **known != exported(row) => {
+                    differ.push(format!("{says} {}", row["name"]))
+                }
                 _ => {}
             }
         }

@@ -1,42 +1,19 @@
-//! How long a link waits before it connects again.
+//! Delays between the connection attempts of a link.
 
 use std::time::Duration;
 
-use rand::Rng;
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 
-/// The longest wait, unless the plan's first wait is longer. A broker that comes back is found
-/// within this time; an attempt costs next to nothing.
-const MOST: Duration = Duration::from_secs(2);
+/// The maximum delay, unless the first one is longer. Attempts are cheap, and a broker that returns is found
+/// within this time.
+const MAX_DELAY: Duration = Duration::from_secs(2);
 
-/// Waits that double up to [`MOST`]. Each is drawn at random between half of that and all of it,
-/// so that links that lost the same broker do not all reconnect at once.
-#[derive(Debug)]
-pub(super) struct Backoff {
-    first: Duration,
-    failures: u32,
-}
-
-impl Backoff {
-    pub(super) const fn new(first: Duration) -> Self {
-        Self { first, failures: 0 }
-    }
-
-    /// Starts over, after a run that moved messages.
-    pub(super) const fn reset(&mut self) {
-        self.failures = 0;
-    }
-
-    /// Failures in a row.
-    pub(super) const fn failures(&self) -> u32 {
-        self.failures
-    }
-
-    pub(super) fn next(&mut self) -> Duration {
-        let doubled = self.first.saturating_mul(1_u32.checked_shl(self.failures).unwrap_or(u32::MAX));
-        let whole = doubled.min(MOST.max(self.first));
-        self.failures = self.failures.saturating_add(1);
-        whole.mul_f64(rand::rng().random_range(0.5..=1.0))
-    }
+/// Delays that double from `first` up to [`MAX_DELAY`]. Each is drawn from between half of its nominal value
+/// and all of it, so that links that lost the same broker do not reconnect together.
+pub(super) fn delays(first: Duration) -> ExponentialBackoff {
+    // Jitter adds up to 100 %, so the series is built from half of the nominal values.
+    let series = ExponentialBuilder::new().with_min_delay(first / 2).with_max_delay(MAX_DELAY.max(first) / 2);
+    series.with_jitter().without_max_times().build()
 }
 
 #[cfg(test)]
@@ -44,20 +21,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_that_comes_back_after_any_time_is_found_within_two_seconds() {
-        for first in [0.0, 0.1, 1.0, 2.0] {
-            let mut backoff = Backoff::new(Duration::from_secs_f64(first));
-            assert!(backoff.next().as_secs_f64() <= first);
-            assert!((0..100).all(|_| backoff.next() <= Duration::from_secs(2)));
-            backoff.reset();
-            assert!(backoff.next().as_secs_f64() <= first);
+    fn delays_double_up_to_two_seconds_or_the_first_delay() {
+        for (first, nominal) in [(0.0, [0.0; 5]), (0.3, [0.3, 0.6, 1.2, 2.0, 2.0]), (300.0, [300.0; 5])] {
+            let delays: Vec<f64> =
+                delays(Duration::from_secs_f64(first)).take(100).map(|it| it.as_secs_f64()).collect();
+            assert_eq!(delays.len(), 100);
+            for (index, delay) in delays.into_iter().enumerate() {
+                let nominal = nominal[index.min(4)];
+                // The series is computed with `f32`.
+                assert!((nominal * 0.499..=nominal * 1.001).contains(&delay), "{first}, {index}: {delay}");
+            }
         }
     }
 
+    /// Users choose `reconnect-delay`.
     #[test]
-    fn a_longer_wait_that_was_asked_for_is_kept() {
-        let mut slow = Backoff::new(Duration::from_secs(300));
-        let waits = Duration::from_secs(150)..=Duration::from_secs(300);
-        assert!((0..40).all(|_| waits.contains(&slow.next())));
+    fn a_huge_first_delay_does_not_overflow() {
+        assert!(delays(Duration::MAX).take(100).all(|delay| delay >= Duration::MAX / 3));
     }
 }

@@ -15,7 +15,7 @@ use warren_broker::identity::LINK_PRODUCT;
 /// broker.
 const HEARTBEAT: u16 = 5;
 /// How long a broker may be silent before the link tries another one: two heartbeats.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The broker in this process, as its own links reach it.
 pub trait OwnBroker: Send + Sync + 'static {
@@ -63,7 +63,7 @@ impl Connector {
     /// See [`ClientError`].
     pub async fn connect(&self, uri: &Uri, name: &str) -> Result<Client, ClientError> {
         let name = Some(name.to_owned());
-        let connect_options = ConnectOptions { product: LINK_PRODUCT, name, heartbeat: HEARTBEAT, timeout: PATIENCE };
+        let connect_options = ConnectOptions { product: LINK_PRODUCT, name, heartbeat: HEARTBEAT, timeout: TIMEOUT };
         let Some(broker) = self.local.as_ref().filter(|_| uri.is_local()) else {
             return Client::connect(uri, &connect_options).await;
         };

@@ -1,6 +1,88 @@
-//! Why a run of a link failed.
+//! Errors in the definition of a link, and failures of its runs.
 
+use serde_json::Value as Json;
+use warren_amqp::uri::UriError;
 use warren_amqp_client::ClientError;
+use warren_catalog::Refusal;
+
+/// Why a runtime parameter was rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum ParameterError {
+    /// The parameter's name is empty.
+    #[error("a parameter needs a name")]
+    Unnamed,
+    /// No component has this name.
+    #[error("Validation failed\n\ncomponent {0} not found")]
+    UnknownComponent(String),
+    /// The value is invalid.
+    #[error("Validation failed\n\n{0}")]
+    Invalid(#[from] PlanError),
+}
+
+/// An error in the definition of a link. The texts are RabbitMQ's where it has one.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    /// A key is unknown, missing or of the wrong type.
+    #[error(transparent)]
+    Shape(#[from] serde_json::Error),
+    /// The value of an option is not what the second field describes.
+    #[error("{0}: expected {1}")]
+    Expected(&'static str, &'static str),
+    /// The named option has an invalid URI.
+    #[error("{0}: {1}")]
+    Uri(String, UriError),
+    /// The named option has an empty list of URIs.
+    #[error("{0}: expected at least one URI")]
+    NoUri(String),
+    /// The named option asks for an unsupported protocol.
+    #[error("{0}: protocol {1:?} is not supported, expected \"amqp091\" or \"local\"")]
+    Protocol(&'static str, String),
+    /// Two options exclude each other.
+    #[error("Cannot specify {0} and {1}")]
+    Conflict(&'static str, &'static str),
+    /// A shovel has no source.
+    #[error("Must specify 'src-exchange' or 'src-queue'")]
+    NoSource,
+    /// The acknowledgement mode is unknown.
+    #[error("ack-mode: expected one of no-ack, on-publish, on-confirm, found {0:?}")]
+    AckMode(String),
+    /// `src-delete-after` is invalid.
+    #[error("src-delete-after: expected \"never\", \"queue-length\" or a number, found {0}")]
+    DeleteAfter(Json),
+    /// A shovel would feed its own source.
+    #[error("its messages would loop back to its source: specify another 'dest-queue' or 'dest-exchange'")]
+    Loop,
+    /// The named message property has an invalid value.
+    #[error("publish-properties: {0}: invalid value {1}")]
+    InvalidProperty(String, Json),
+    /// No message property has this name.
+    #[error("publish-properties: unknown property {0:?}")]
+    UnknownProperty(String),
+    /// A key does not fit into a field table.
+    #[error("{0:?} is too long for a name")]
+    KeyTooLong(String),
+    /// A number does not fit into a field table.
+    #[error("{0} is out of range for AMQP")]
+    OutOfRange(serde_json::Number),
+    /// An upstream set is not a list.
+    #[error("expected a list of objects with the key `upstream`")]
+    SetNotAList,
+    /// An entry of an upstream set names no upstream.
+    #[error("each entry of the set needs the key `upstream`")]
+    SetEntry,
+    /// A policy refers to a parameter, by component and name, that does not exist.
+    #[error("there is no {0} '{1}'")]
+    MissingParameter(&'static str, String),
+    /// The name of the queue at the upstream exceeds this length.
+    #[error("the upstream queue name '{0}' is longer than {1} bytes")]
+    QueueNameTooLong(String, usize),
+    /// The named site has a URI without a host.
+    #[error("site '{0}': a URI without a host is this cluster itself")]
+    LocalSite(String),
+    /// The link's exchange does not exist.
+    #[error(transparent)]
+    Catalog(#[from] Refusal),
+}
 
 /// Why a run of a link failed.
 #[derive(Debug, thiserror::Error)]
@@ -10,7 +92,7 @@ pub enum LinkError {
     Client {
         /// `source` or `target`.
         end: &'static str,
-        /// What went wrong.
+        /// The cause.
         error: ClientError,
     },
     /// The source cancelled the consumer: its queue was deleted or has moved.
@@ -23,12 +105,12 @@ pub enum LinkError {
     #[error("source: a message of {0} bytes is too large")]
     TooLarge(u64),
     /// Another cluster answers where the site was expected.
-    #[error("source: the remote cluster is named '{said}', expected '{expected}'")]
-    Stranger {
+    #[error("source: the remote cluster is named '{found}', expected '{expected}'")]
+    WrongCluster {
         /// The site's name in the policy.
         expected: String,
         /// The name that the cluster there reports.
-        said: String,
+        found: String,
     },
     /// The far end is not Warren, so queues cannot be shared with it.
     #[error("source: '{0}' is not Warren: only Warren clusters can share queues")]
@@ -38,7 +120,7 @@ pub enum LinkError {
     Credentials {
         /// The site's name.
         site: String,
-        /// What is wrong.
+        /// The cause.
         what: String,
     },
     /// An earlier consumer still holds messages that come before the available ones.

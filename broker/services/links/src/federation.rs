@@ -14,8 +14,9 @@ use warren_broker::owned::Owned;
 use warren_catalog::{self as catalog, Arguments, Pattern, State};
 
 use super::authority::Authority;
+use super::error::PlanError;
+use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, OneOrMany};
-use super::mark::{Hops, Marks, RECEIVED_FROM};
 use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
 
 /// The component name of upstreams.
@@ -89,37 +90,37 @@ enum CleanUp {
 
 impl Upstream {
     /// Reads and checks the value of a parameter.
-    pub(super) fn read(value: &Json, vhost: &str) -> Result<Self, String> {
-        let upstream: Self = serde_json::from_value(value.clone()).map_err(|error| error.to_string())?;
+    pub(super) fn read(value: &Json, vhost: &str) -> Result<Self, PlanError> {
+        let upstream: Self = serde_json::from_value(value.clone())?;
         json::uris("uri", &upstream.uri, vhost)?;
         ack(upstream.ack_mode.as_deref())?;
         if upstream.max_hops == Some(0) {
-            return Err("max-hops: expected at least 1".to_owned());
+            return Err(PlanError::Expected("max-hops", "at least 1"));
         }
         delay(upstream.reconnect_delay)?;
         Ok(upstream)
     }
 }
 
-fn ack(mode: Option<&str>) -> Result<AckMode, String> {
+fn ack(mode: Option<&str>) -> Result<AckMode, PlanError> {
     match mode {
         None | Some("on-confirm") => Ok(AckMode::OnConfirm),
         Some("on-publish") => Ok(AckMode::OnPublish),
         Some("no-ack") => Ok(AckMode::NoAck),
-        Some(other) => Err(format!("ack-mode: expected one of no-ack, on-publish, on-confirm, found {other:?}")),
+        Some(other) => Err(PlanError::AckMode(other.to_owned())),
     }
 }
 
-fn delay(seconds: Option<f64>) -> Result<Duration, String> {
+fn delay(seconds: Option<f64>) -> Result<Duration, PlanError> {
     Duration::try_from_secs_f64(seconds.unwrap_or(RECONNECT))
-        .map_err(|_| "reconnect-delay: expected a number of seconds".to_owned())
+        .map_err(|_| PlanError::Expected("reconnect-delay", "a number of seconds"))
 }
 
 /// Checks the value of a `federation-upstream-set` parameter.
-pub(super) fn check_set(value: &Json) -> Result<(), String> {
-    let entries = value.as_array().ok_or("expected a list of objects with the key `upstream`")?;
+pub(super) fn check_set(value: &Json) -> Result<(), PlanError> {
+    let entries = value.as_array().ok_or(PlanError::SetNotAList)?;
     for entry in entries {
-        entry.get("upstream").and_then(Json::as_str).ok_or("each entry of the set needs the key `upstream`")?;
+        entry.get("upstream").and_then(Json::as_str).ok_or(PlanError::SetEntry)?;
     }
     Ok(())
 }
@@ -141,12 +142,13 @@ pub(super) fn upstreams(
     catalog: &State,
     vhost: &str,
     wanted: &Upstreams<'_>,
-) -> Vec<(String, Result<Upstream, String>)> {
-    let parameter = |component: &str, name: &str| {
+) -> Vec<(String, Result<Upstream, PlanError>)> {
+    let parameter = |component: &'static str, name: &str| {
         let key =
             catalog::ParameterKey { component: component.to_owned(), vhost: vhost.to_owned(), name: name.to_owned() };
-        let text = catalog.parameters().get(&key).ok_or_else(|| format!("there is no {component} '{name}'"))?;
-        Ok::<_, String>(Owned::parse(text))
+        let text =
+            catalog.parameters().get(&key).ok_or_else(|| PlanError::MissingParameter(component, name.to_owned()))?;
+        Ok::<_, PlanError>(Owned::parse(text))
     };
     let all = |are_meant: &dyn Fn(&str) -> bool| {
         let of_vhost = catalog.parameters().of(UPSTREAM).filter(|(key, _)| key.vhost == vhost && are_meant(&key.name));
@@ -196,7 +198,7 @@ pub(super) fn exchange_link(
     exchange: &str,
     name: &str,
     upstream: &Upstream,
-) -> Result<LinkPlan, String> {
+) -> Result<LinkPlan, PlanError> {
     let theirs = upstream.exchange.clone().unwrap_or_else(|| exchange.to_owned());
     let uris = json::uris("uri", &upstream.uri, here.vhost)?;
     let max_hops = upstream.max_hops.unwrap_or(MAX_HOPS);
@@ -206,7 +208,7 @@ pub(super) fn exchange_link(
     arguments.extend(upstream.queue_type.clone().map(|kind| ("x-queue-type", Value::text(kind))));
     let queue = QueuePlan { name: queue_name(&theirs, here, exchange)?, arguments: Some(fields(arguments)) };
     let bindings = bindings(here, catalog, exchange, max_hops);
-    let found = catalog.exchange(here.vhost, exchange).map_err(|refusal| refusal.to_string())?;
+    let found = catalog.exchange(here.vhost, exchange)?;
     let kind = found.kind.name().to_owned();
     let marks = Marks {
         passed: Some((RECEIVED_FROM, received_from(&uris, upstream, &theirs))),
@@ -233,7 +235,7 @@ pub(super) fn exchange_link(
 }
 
 /// The link that moves messages from the upstream's queue to consumers that wait here.
-pub(super) fn queue_link(here: Here<'_>, queue: &str, name: &str, upstream: &Upstream) -> Result<LinkPlan, String> {
+pub(super) fn queue_link(here: Here<'_>, queue: &str, name: &str, upstream: &Upstream) -> Result<LinkPlan, PlanError> {
     let theirs = upstream.queue.clone().unwrap_or_else(|| queue.to_owned());
     let uris = json::uris("uri", &upstream.uri, here.vhost)?;
     let marks = Marks {
@@ -256,7 +258,7 @@ fn plan(
     from: From,
     to: To,
     marks: Marks,
-) -> Result<LinkPlan, String> {
+) -> Result<LinkPlan, PlanError> {
     let key = LinkKey { kind, vhost: here.vhost.to_owned(), name: name.to_owned(), upstream: upstream_name.to_owned() };
     // The upstream's own consumers come first, so that messages stay where they can be consumed.
     let consumer = FieldTable::from([("x-priority", Value::I32(-1))]);
@@ -283,7 +285,7 @@ fn plan(
 
 /// RabbitMQ's name for the queue that keeps messages for a link. A name that is too long is an
 /// error: cut off, it could equal that of another link.
-pub(super) fn queue_name(theirs: &str, here: Here<'_>, ours: &str) -> Result<String, String> {
+pub(super) fn queue_name(theirs: &str, here: Here<'_>, ours: &str) -> Result<String, PlanError> {
     let mut name = format!("federation: {theirs} -> {}", here.cluster);
     if here.vhost != "/" {
         name.push_str(&format!(":{}", here.vhost));
@@ -292,9 +294,9 @@ pub(super) fn queue_name(theirs: &str, here: Here<'_>, ours: &str) -> Result<Str
         name.push_str(&format!(":{ours}"));
     }
     // The exchanges and the lock beside the queue have the same name with a suffix.
-    let most = ShortStr::MAX - " lock".len();
-    if name.len() > most {
-        return Err(format!("the upstream queue name '{name}' is longer than {most} bytes"));
+    let limit = ShortStr::MAX - " lock".len();
+    if name.len() > limit {
+        return Err(PlanError::QueueNameTooLong(name, limit));
     }
     Ok(name)
 }
@@ -369,10 +371,13 @@ mod tests {
     #[test]
     fn two_links_never_have_one_queue_at_the_upstream() {
         let here = Here { cluster: "a", vhost: "/" };
-        assert_eq!(queue_name("x", here, "x"), Ok("federation: x -> a".to_owned()));
+        assert_eq!(queue_name("x", here, "x").ok().as_deref(), Some("federation: x -> a"));
         // Cut off, both names would be equal.
         let long = "x".repeat(ShortStr::MAX - 1);
         assert!(queue_name(&format!("{long}1"), here, "x").is_err());
-        assert!(queue_name(&"x".repeat(240), here, &"x".repeat(240)).is_err_and(|why| why.contains("bytes")));
+        assert!(
+            queue_name(&"x".repeat(240), here, &"x".repeat(240))
+                .is_err_and(|error| matches!(error, PlanError::QueueNameTooLong(..)))
+        );
     }
 }

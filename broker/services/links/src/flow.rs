@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use tokio::time::Instant;
 
-use super::held::Held;
+use super::retry::Held;
 use super::source::Delivery;
 
 /// Messages that were taken from the source and are not acknowledged to it yet.
@@ -95,7 +95,7 @@ impl Flow {
         self.fresh.len() + self.published.len() + self.held.len()
     }
 
-    /// Their size in octets.
+    /// Their size in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -6,6 +6,8 @@ use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldArray, FieldTable, Value};
 
+use super::error::PlanError;
+
 /// The default virtual host.
 pub(super) const DEFAULT_VHOST: &str = "/";
 
@@ -21,27 +23,30 @@ pub(super) enum OneOrMany {
 
 /// Reads the URIs of the option `key`. A URI without a path means the virtual host
 /// `without_path`.
-pub(super) fn uris(key: &str, given: &OneOrMany, without_path: &str) -> Result<Vec<Uri>, String> {
+pub(super) fn uris(key: &str, given: &OneOrMany, without_path: &str) -> Result<Vec<Uri>, PlanError> {
     let texts = match given {
         OneOrMany::One(text) => std::slice::from_ref(text),
         OneOrMany::Many(texts) => texts,
     };
     if texts.is_empty() {
-        return Err(format!("{key}: expected at least one URI"));
+        return Err(PlanError::NoUri(key.to_owned()));
     }
-    texts.iter().map(|text| Uri::read(text, without_path).map_err(|error| format!("{key}: {error}"))).collect()
+    texts
+        .iter()
+        .map(|text| Uri::read(text, without_path).map_err(|error| PlanError::Uri(key.to_owned(), error)))
+        .collect()
 }
 
 /// A JSON object as a field table.
 ///
 /// # Errors
-/// Says which value has no form in AMQP.
-pub fn table(object: &Map<String, Json>) -> Result<FieldTable, String> {
-    let fields: Result<Vec<(Bytes, Value)>, String> = object
+/// A key or value cannot be represented in AMQP.
+pub(super) fn table(object: &Map<String, Json>) -> Result<FieldTable, PlanError> {
+    let fields: Result<Vec<(Bytes, Value)>, PlanError> = object
         .iter()
         .map(|(name, json)| {
             if name.len() > 255 {
-                return Err(format!("{name:?} is too long for a name"));
+                return Err(PlanError::KeyTooLong(name.clone()));
             }
             Ok((Bytes::copy_from_slice(name.as_bytes()), value(json)?))
         })
@@ -49,14 +54,14 @@ pub fn table(object: &Map<String, Json>) -> Result<FieldTable, String> {
     Ok(fields?.into_iter().collect())
 }
 
-fn value(json: &Json) -> Result<Value, String> {
+fn value(json: &Json) -> Result<Value, PlanError> {
     Ok(match json {
         Json::Null => Value::Void,
         Json::Bool(truth) => Value::Bool(*truth),
         Json::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(number), _) => Value::I64(number),
             (None, Some(number)) => Value::F64(number),
-            (None, None) => return Err(format!("{number} is out of range for AMQP")),
+            (None, None) => return Err(PlanError::OutOfRange(number.clone())),
         },
         Json::String(text) => Value::text(text.as_str()),
         Json::Array(values) => {

@@ -5,11 +5,11 @@
 //! - `plan.rs` describes what a link does; `shovel.rs` and `federation.rs` make plans from
 //!   RabbitMQ's parameters, with `json.rs` in common; `sites.rs` plans the links of multi-active
 //!   sites
-//! - `wanted.rs` lists the links that the catalog asks for; `placement.rs` picks the node that
-//!   runs each; `keeper.rs` starts and stops them
+//! - `planner.rs` plans the links that the catalog defines; `placement.rs` picks the node that
+//!   runs each; `supervisor.rs` starts and stops them
 //! - `link.rs` runs one link: `source.rs` consumes, `target.rs` publishes, `flow.rs` keeps track
-//!   of the messages in between, `held.rs` keeps those that the target refused; `ends.rs`
-//!   connects both ends and declares queues; `mark.rs` changes messages' headers; `backoff.rs`
+//!   of the messages in between, `retry.rs` keeps those that the target refused; `endpoints.rs`
+//!   connects both ends and declares queues; `headers.rs` changes messages' headers; `backoff.rs`
 //!   times reconnects; `state.rs` reports the link's state
 //! - `stream.rs` finds the end of a stream, for links that copy a stream up to its end
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
@@ -19,34 +19,33 @@
 mod authority;
 mod backoff;
 mod connector;
-mod ends;
+mod endpoints;
 mod error;
 mod federation;
 mod flow;
-mod held;
+mod headers;
 mod json;
-mod keeper;
 mod link;
-mod mark;
 mod parameters;
 mod placement;
 mod plan;
+mod planner;
+mod retry;
 mod shovel;
 mod sites;
 mod source;
 mod state;
 mod stream;
+mod supervisor;
 mod target;
-mod wanted;
 
 pub use authority::Authority;
 pub use connector::{Connector, OwnBroker};
-pub use error::LinkError;
+pub use error::{LinkError, ParameterError, PlanError};
 pub use federation::UPSTREAM;
-pub use json::table as json_table;
-pub use keeper::{Links, keep};
 pub use link::{Ended, run as run_link};
 pub use parameters::{COMPONENTS, authorize, check, unowned_across_vhosts};
 pub use plan::{From, Kind, LinkKey, LinkPlan, Origin, To};
 pub use shovel::COMPONENT as SHOVEL;
 pub use state::{Condition, LinkState, Snapshot};
+pub use supervisor::{Links, supervise};

@@ -6,7 +6,7 @@
 //! and always by [`WINDOW`] and [`BYTES`]. With `on-confirm`, a message is acknowledged to the
 //! source only after the target has confirmed it, so no failure of either end, of the network or
 //! of this node loses one. Messages that were confirmed but not yet acknowledged at a failure
-//! arrive twice. Messages that the target refuses are held and retried (`held.rs`).
+//! arrive twice. Messages that the target refuses are held and retried (`retry.rs`).
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -20,11 +20,11 @@ use warren_amqp::Properties;
 use warren_amqp_client::Turn;
 use warren_shard::origin;
 
-use super::backoff::Backoff;
+use super::backoff;
 use super::connector::Connector;
 use super::error::LinkError;
 use super::flow::Flow;
-use super::mark::Marks;
+use super::headers::Marks;
 use super::plan::{AckMode, Extent, Kind, LinkPlan, offset};
 use super::sites;
 use super::source::{Delivery, Source};
@@ -34,7 +34,7 @@ use super::target::Target;
 
 /// The most messages that a run holds without having acknowledged them, whatever the prefetch.
 const WINDOW: usize = 10_000;
-/// A run takes no more messages once those that it holds have this many octets.
+/// A run takes no more messages once those that it holds have this many bytes.
 const BYTES: u64 = 8 << 20;
 /// How often a run does its periodic work.
 const TICK: Duration = Duration::from_millis(250);
@@ -53,7 +53,7 @@ const REFUSALS: u32 = 3;
 const DRAIN: Duration = Duration::from_secs(3);
 /// A link that keeps the order waits until its queue's first message is there, as a failed link
 /// may still hold it. It tries this often, with [`BEFORE_ORDER`] in between.
-const ORDER_PATIENCE: u32 = 60;
+const ORDER_RETRIES: u32 = 60;
 const BEFORE_ORDER: Duration = Duration::from_millis(500);
 
 /// Tells whether anybody needs the messages that a link brings.
@@ -108,16 +108,17 @@ impl Link<'_> {
 
     async fn run_on(&self) -> Ended {
         let key = &self.plan.key;
-        let mut backoff = Backoff::new(self.plan.reconnect.unwrap_or_default());
+        let first_delay = self.plan.reconnect.unwrap_or_default();
+        let (mut delays, mut failures) = (backoff::delays(first_delay), 0_u32);
         let mut tries = Tries::default();
         // Only the links between sites' exchanges keep the order.
-        let order = if self.plan.key.kind == Kind::Site { ORDER_PATIENCE } else { 0 };
-        let mut patience = order;
+        let order = if self.plan.key.kind == Kind::Site { ORDER_RETRIES } else { 0 };
+        let mut order_retries = order;
         loop {
             self.state.is(Condition::Starting);
             let before = self.state.total();
             let error = tokio::select! {
-                ran = self.attempt(&tries, patience > 0) => match ran {
+                ran = self.attempt(&tries, order_retries > 0) => match ran {
                     Ok(ended) => {
                         self.state.is(Condition::Terminated);
                         return ended;
@@ -129,28 +130,29 @@ impl Link<'_> {
             };
             // Messages that a failed link held are on their way back into their queue.
             if let LinkError::OutOfOrder = error {
-                patience -= 1;
+                order_retries -= 1;
                 tokio::select! {
                     () = tokio::time::sleep(BEFORE_ORDER) => continue,
                     () = self.stop.cancelled() => return Ended::Stopped,
                 }
             }
-            patience = order;
+            order_retries = order;
             tries.next(&error);
             if self.state.total() > before {
-                backoff.reset();
+                (delays, failures) = (backoff::delays(first_delay), 0);
             }
             self.state.failed(error.to_string());
             // A one-off transfer does not wait for what a broker refuses.
-            let hopeless = self.plan.extent.is_errand() && error.is_refusal() && backoff.failures() >= REFUSALS;
+            let hopeless = self.plan.extent.is_finite() && error.is_refusal() && failures >= REFUSALS;
             if self.plan.reconnect.is_none() || hopeless {
                 warn!(link = %key, %error, "link failed and will not reconnect");
                 self.state.is(Condition::Terminated);
                 return Ended::Failed;
             }
-            let wait = backoff.next();
+            let wait = delays.next().unwrap_or(first_delay);
+            failures = failures.saturating_add(1);
             // It retries often, so repeated failures are logged less and less.
-            let (again_in_ms, failures) = (wait.as_millis(), backoff.failures());
+            let again_in_ms = wait.as_millis();
             if failures.is_power_of_two() {
                 warn!(link = %key, %error, again_in_ms, failures, "link interrupted");
             } else {

@@ -7,6 +7,7 @@ use warren_broker::operations::OperationError;
 use warren_broker::owned::Owned;
 use warren_catalog::{ParameterKey, State, Verb};
 
+use super::error::{ParameterError, PlanError};
 use super::json::{self, DEFAULT_VHOST};
 use super::plan::{LinkPlan, Origin};
 use super::{authority, federation, shovel};
@@ -17,22 +18,22 @@ pub const COMPONENTS: [&str; 3] = [shovel::COMPONENT, federation::UPSTREAM, fede
 /// Validates a parameter before it is proposed, as RabbitMQ does.
 ///
 /// # Errors
-/// What is wrong with it, in RabbitMQ's words where it has some.
-pub fn check(cluster: &str, key: &ParameterKey, value: &Json) -> Result<(), String> {
+/// The name, component or value is invalid.
+pub fn check(cluster: &str, key: &ParameterKey, value: &Json) -> Result<(), ParameterError> {
     if key.name.is_empty() {
-        return Err("a parameter needs a name".to_owned());
+        return Err(ParameterError::Unnamed);
     }
-    let failed = |error: String| format!("Validation failed\n\n{error}");
     match key.component.as_str() {
-        shovel::COMPONENT => shovel_plan(cluster, key, value).map(drop).map_err(failed),
-        federation::UPSTREAM => federation::Upstream::read(value, &key.vhost).map(drop).map_err(failed),
-        federation::UPSTREAM_SET => federation::check_set(value).map_err(failed),
-        other => Err(failed(format!("component {other} not found"))),
+        shovel::COMPONENT => drop(shovel_plan(cluster, key, value)?),
+        federation::UPSTREAM => drop(federation::Upstream::read(value, &key.vhost)?),
+        federation::UPSTREAM_SET => federation::check_set(value)?,
+        other => return Err(ParameterError::UnknownComponent(other.to_owned())),
     }
+    Ok(())
 }
 
-pub(super) fn shovel_plan(cluster: &str, key: &ParameterKey, value: &Json) -> Result<LinkPlan, String> {
-    let definition = serde_json::from_value(value.clone()).map_err(|error| error.to_string())?;
+pub(super) fn shovel_plan(cluster: &str, key: &ParameterKey, value: &Json) -> Result<LinkPlan, PlanError> {
+    let definition = serde_json::from_value(value.clone())?;
     shovel::plan(cluster, &key.vhost, &key.name, Origin::Parameter, definition)
 }
 

@@ -8,7 +8,7 @@ use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
 
 use super::authority::Authority;
-use super::mark::Marks;
+use super::headers::Marks;
 use super::sites::FarEnd;
 
 /// Identifies a link in the cluster.
@@ -123,7 +123,7 @@ pub enum Extent {
 impl Extent {
     /// Whether the link is a one-off transfer, whose caller needs to learn of failures.
     #[must_use]
-    pub const fn is_errand(self) -> bool {
+    pub const fn is_finite(self) -> bool {
         matches!(self, Self::UntilEmpty | Self::ToEnd)
     }
 }
@@ -205,7 +205,7 @@ impl LinkPlan {
         Marks {
             drop_user: self.marks.drop_user || self.authority.drops_user_id,
             drop_copies: !is_site && !matches!(self.target.to, To::Exchange { key: None, .. }),
-            drop_notify: !(is_site || self.extent.is_errand() || stays_in_vhost),
+            drop_notify: !(is_site || self.extent.is_finite() || stays_in_vhost),
             ..self.marks.clone()
         }
     }

@@ -9,8 +9,9 @@ use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 
 use super::authority::Authority;
+use super::error::PlanError;
+use super::headers::{Marks, Overrides};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
-use super::mark::{Marks, Overrides};
 use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
 
 /// The component name of shovel parameters.
@@ -18,12 +19,12 @@ pub const COMPONENT: &str = "shovel";
 
 /// The default prefetch.
 const PREFETCH: u16 = 1000;
-/// The longest text that a property can hold, in octets.
+/// The longest text that a property can hold, in bytes.
 const SHORT: usize = 255;
 /// By default, how many seconds pass before a shovel reconnects.
 const RECONNECT: u64 = 1;
 /// The shortest `src-delete-after-duration`: a shorter one counts as this.
-const LIFETIME_LEAST: Duration = Duration::from_secs(15);
+const MIN_LIFETIME: Duration = Duration::from_secs(15);
 
 /// The value of a `shovel` parameter, with RabbitMQ's key names. Keys for AMQP 1.0 are rejected
 /// as unknown.
@@ -81,29 +82,29 @@ pub(super) struct Definition {
 /// The plan of a shovel.
 ///
 /// # Errors
-/// What is wrong with its definition, as a sentence.
+/// The definition is invalid.
 pub(super) fn plan(
     cluster: &str,
     vhost: &str,
     name: &str,
     origin: Origin,
     definition: Definition,
-) -> Result<LinkPlan, String> {
+) -> Result<LinkPlan, PlanError> {
     let given = definition;
     for (key, protocol) in [("src-protocol", &given.src_protocol), ("dest-protocol", &given.dest_protocol)] {
         match protocol.as_deref() {
             // A URI without a host already connects within the process.
             None | Some("amqp091" | "local") => {}
             Some(other) => {
-                return Err(format!("{key}: protocol {other:?} is not supported, expected \"amqp091\" or \"local\""));
+                return Err(PlanError::Protocol(key, other.to_owned()));
             }
         }
     }
     let source = SourcePlan {
         uris: json::uris("src-uri", &given.src_uri, DEFAULT_VHOST)?,
         from: match (&given.src_queue, &given.src_exchange) {
-            (Some(_), Some(_)) => return Err("Cannot specify 'src-exchange' and 'src-queue'".to_owned()),
-            (None, None) => return Err("Must specify 'src-exchange' or 'src-queue'".to_owned()),
+            (Some(_), Some(_)) => return Err(PlanError::Conflict("'src-exchange'", "'src-queue'")),
+            (None, None) => return Err(PlanError::NoSource),
             (Some(queue), None) => From::Queue(queue_plan(queue, &given.src_queue_args, given.src_predeclared)?),
             (None, Some(exchange)) => {
                 From::Exchange { name: exchange.clone(), key: given.src_exchange_key.clone().unwrap_or_default() }
@@ -117,7 +118,7 @@ pub(super) fn plan(
     let target = TargetPlan {
         uris: json::uris("dest-uri", &given.dest_uri, DEFAULT_VHOST)?,
         to: match (&given.dest_queue, &given.dest_exchange) {
-            (Some(_), Some(_)) => return Err("Cannot specify 'dest-exchange' and 'dest-queue'".to_owned()),
+            (Some(_), Some(_)) => return Err(PlanError::Conflict("'dest-exchange'", "'dest-queue'")),
             (Some(queue), None) => To::Queue(queue_plan(queue, &given.dest_queue_args, given.dest_predeclared)?),
             (None, exchange) => To::Exchange { name: exchange.clone(), key: given.dest_exchange_key.clone() },
         },
@@ -127,7 +128,7 @@ pub(super) fn plan(
         Some("on-publish") => AckMode::OnPublish,
         Some("no-ack") => AckMode::NoAck,
         Some(other) => {
-            return Err(format!("ack-mode: expected one of no-ack, on-publish, on-confirm, found {other:?}"));
+            return Err(PlanError::AckMode(other.to_owned()));
         }
     };
     let extent = match &given.src_delete_after {
@@ -136,29 +137,27 @@ pub(super) fn plan(
         Some(Json::String(text)) if text == "queue-length" => Extent::QueueLength,
         Some(Json::Number(number)) if ack != AckMode::NoAck => match number.as_u64() {
             Some(messages) => Extent::Messages(messages),
-            None => return Err("src-delete-after: expected a number of messages".to_owned()),
+            None => return Err(PlanError::Expected("src-delete-after", "a number of messages")),
         },
-        Some(Json::Number(_)) => return Err("Cannot specify 'no-ack' and numerical 'delete-after'".to_owned()),
+        Some(Json::Number(_)) => return Err(PlanError::Conflict("'no-ack'", "numerical 'delete-after'")),
         Some(other) => {
-            return Err(format!("src-delete-after: expected \"never\", \"queue-length\" or a number, found {other}"));
+            return Err(PlanError::DeleteAfter(other.clone()));
         }
     };
     let lifetime = given.src_delete_after_duration.map(|seconds| match Duration::try_from_secs_f64(seconds) {
-        Ok(lifetime) => Ok(lifetime.max(LIFETIME_LEAST)),
-        Err(_) => Err("src-delete-after-duration: expected a number of seconds".to_owned()),
+        Ok(lifetime) => Ok(lifetime.max(MIN_LIFETIME)),
+        Err(_) => Err(PlanError::Expected("src-delete-after-duration", "a number of seconds")),
     });
     let lifetime = lifetime.transpose()?;
     if extent == Extent::Forever && feeds_itself(&source, &target) {
-        return Err("its messages would loop back to its source: \
-            specify another 'dest-queue' or 'dest-exchange'"
-            .to_owned());
+        return Err(PlanError::Loop);
     }
     let reconnect = match given.reconnect_delay {
         None => Some(Duration::from_secs(RECONNECT)),
         Some(0.0) => None,
         Some(seconds) => match Duration::try_from_secs_f64(seconds) {
             Ok(delay) => Some(delay),
-            Err(_) => return Err("reconnect-delay: expected a number of seconds, 0 for never".to_owned()),
+            Err(_) => return Err(PlanError::Expected("reconnect-delay", "a number of seconds, 0 for never")),
         },
     };
     let marks = Marks {
@@ -205,7 +204,7 @@ fn feeds_itself(source: &SourcePlan, target: &TargetPlan) -> bool {
     }
 }
 
-fn queue_plan(name: &str, arguments: &Map<String, Json>, predeclared: bool) -> Result<QueuePlan, String> {
+fn queue_plan(name: &str, arguments: &Map<String, Json>, predeclared: bool) -> Result<QueuePlan, PlanError> {
     let arguments = if predeclared { None } else { Some(json::table(arguments)?) };
     Ok(QueuePlan { name: name.to_owned(), arguments })
 }
@@ -253,21 +252,21 @@ fn shown(uri: &Uri) -> String {
 }
 
 /// Reads `publish-properties`, whose names are those of the AMQP specification.
-fn overrides(given: &Map<String, Json>) -> Result<Overrides, String> {
+fn overrides(given: &Map<String, Json>) -> Result<Overrides, PlanError> {
     let mut builder = PropertiesBuilder::default();
     for (name, value) in given {
-        let wrong = || format!("publish-properties: {name}: invalid value {value}");
+        let wrong = || PlanError::InvalidProperty(name.clone(), value.clone());
         let text = || {
             let text = value.as_str().filter(|text| text.len() <= SHORT).ok_or_else(wrong)?;
-            Ok::<_, String>(Some(Bytes::copy_from_slice(text.as_bytes())))
+            Ok::<_, PlanError>(Some(Bytes::copy_from_slice(text.as_bytes())))
         };
-        let octet = || value.as_u64().and_then(|n| u8::try_from(n).ok()).map(Some).ok_or_else(wrong);
+        let byte = || value.as_u64().and_then(|n| u8::try_from(n).ok()).map(Some).ok_or_else(wrong);
         match name.as_str() {
             "content_type" => builder.content_type = text()?,
             "content_encoding" => builder.content_encoding = text()?,
             "headers" => builder.headers = Some(json::table(value.as_object().ok_or_else(wrong)?)?),
-            "delivery_mode" => builder.delivery_mode = octet()?,
-            "priority" => builder.priority = octet()?,
+            "delivery_mode" => builder.delivery_mode = byte()?,
+            "priority" => builder.priority = byte()?,
             "correlation_id" => builder.correlation_id = text()?,
             "reply_to" => builder.reply_to = text()?,
             "expiration" => builder.expiration = text()?,
@@ -277,7 +276,7 @@ fn overrides(given: &Map<String, Json>) -> Result<Overrides, String> {
             "user_id" => builder.user_id = text()?,
             "app_id" => builder.app_id = text()?,
             "cluster_id" => builder.cluster_id = text()?,
-            _ => return Err(format!("publish-properties: unknown property {name:?}")),
+            _ => return Err(PlanError::UnknownProperty(name.clone())),
         }
     }
     Ok(Overrides(builder))
@@ -290,8 +289,8 @@ mod tests {
 
     use super::*;
 
-    fn read(value: Json) -> Result<LinkPlan, String> {
-        let definition = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    fn read(value: Json) -> Result<LinkPlan, PlanError> {
+        let definition = serde_json::from_value(value)?;
         plan("here", "v", "s", Origin::Parameter, definition)
     }
 
@@ -329,9 +328,10 @@ mod tests {
         assert_eq!(with(json!({"delete-after": 0})).unwrap().extent, Extent::Messages(0));
         let plan = with(json!({"ack-mode": "no-ack", "src-delete-after": "queue-length"})).unwrap();
         assert_eq!((plan.ack, plan.extent), (AckMode::NoAck, Extent::QueueLength));
-        assert!(with(json!({"ack-mode": "no-ack", "src-delete-after": 5})).unwrap_err().contains("no-ack"));
+        assert!(with(json!({"ack-mode": "no-ack", "src-delete-after": 5})).unwrap_err().to_string().contains("no-ack"));
         assert_eq!(with(json!({"src-consumer-name": "me"})).unwrap().source.tag, Some("me".to_owned()));
-        let lifetime = |seconds| with(json!({"src-delete-after-duration": seconds})).map(|plan| plan.lifetime);
+        let lifetime =
+            |seconds| with(json!({"src-delete-after-duration": seconds})).map(|plan| plan.lifetime).map_err(drop);
         assert_eq!(lifetime(3600), Ok(Some(Duration::from_secs(3600))));
         assert_eq!(lifetime(1), Ok(Some(Duration::from_secs(15))));
         assert!(lifetime(-1).is_err());
@@ -353,7 +353,7 @@ mod tests {
         ];
         for more in circles {
             for uri in ["amqp://", "amqp://far/v"] {
-                assert!(plan(uri, uri, more.clone()).unwrap_err().contains("loop back"), "{uri} {more}");
+                assert!(plan(uri, uri, more.clone()).unwrap_err().to_string().contains("loop back"), "{uri} {more}");
             }
             assert!(plan("amqp://", "amqp:///w", more.clone()).is_ok(), "another vhost: {more}");
             let mut ends = more.clone();
@@ -407,8 +407,8 @@ mod tests {
         ] {
             let mut bad = good.clone();
             bad[key] = value;
-            let told = read(bad).unwrap_err();
-            assert!(told.contains(complaint), "{key}: {told}");
+            let error = read(bad).unwrap_err().to_string();
+            assert!(error.contains(complaint), "{key}: {error}");
         }
     }
 }

@@ -19,10 +19,10 @@ use warren_shard::origin;
 
 use super::authority::Authority;
 use super::connector::Connector;
-use super::error::LinkError;
+use super::error::{LinkError, PlanError};
 use super::federation::{self, Here};
+use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
-use super::mark::{Hops, Marks, RECEIVED_FROM};
 use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
 
 /// The site that must answer at the far end of a link.
@@ -40,12 +40,12 @@ pub(super) fn exchange_link(
     exchange: &str,
     sites: &Sites,
     site: &Site,
-) -> Result<LinkPlan, String> {
+) -> Result<LinkPlan, PlanError> {
     let uris = json::uris("uri", &OneOrMany::Many(site.uris.clone()), DEFAULT_VHOST)?;
     if uris.iter().any(Uri::is_local) {
-        return Err(format!("site '{}': a URI without a host is this cluster itself", site.name));
+        return Err(PlanError::LocalSite(site.name.clone()));
     }
-    let found = catalog.exchange(here.vhost, exchange).map_err(|refusal| refusal.to_string())?;
+    let found = catalog.exchange(here.vhost, exchange)?;
     let arguments = FieldTable::from([
         ("x-internal-purpose", Value::from("federation")),
         (FOR_SITE, Value::text(here.cluster.to_owned())),
@@ -107,10 +107,10 @@ pub(super) fn exchange_link(
 }
 
 /// The link that moves messages from another site's queue of the same name to the one here.
-pub(super) fn queue_link(here: Here<'_>, queue: &str, sites: &Sites, site: &Site) -> Result<LinkPlan, String> {
+pub(super) fn queue_link(here: Here<'_>, queue: &str, sites: &Sites, site: &Site) -> Result<LinkPlan, PlanError> {
     let uris = json::uris("uri", &OneOrMany::Many(site.uris.clone()), DEFAULT_VHOST)?;
     if uris.iter().any(Uri::is_local) {
-        return Err(format!("site '{}': a URI without a host is this cluster itself", site.name));
+        return Err(PlanError::LocalSite(site.name.clone()));
     }
     let there = || QueuePlan { name: queue.to_owned(), arguments: None };
     Ok(LinkPlan {
@@ -164,15 +164,15 @@ impl FarEnd {
     pub(super) async fn check(&self, connector: &Connector, uri: &Uri, plan: &LinkPlan) -> Result<(), LinkError> {
         let client = connector.connect(uri, &plan.key.to_string()).await.map_err(LinkError::source)?;
         let warren = is_warren(client.server_properties());
-        let said = client.server_properties().get("cluster_name");
-        let said = said.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned();
+        let found = client.server_properties().get("cluster_name");
+        let found = found.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned();
         client.close().await.map_err(LinkError::source)?;
-        if said != self.name {
-            return Err(LinkError::Stranger { expected: self.name.clone(), said });
+        if found != self.name {
+            return Err(LinkError::WrongCluster { expected: self.name.clone(), found });
         }
         // Other brokers do not reserve messages for a site.
         if plan.key.kind == Kind::SiteQueue && !warren {
-            return Err(LinkError::NoWarren(said));
+            return Err(LinkError::NoWarren(found));
         }
         Ok(())
     }

@@ -5,12 +5,12 @@ use warren_amqp::{FieldTable, Method, Payload, Properties, ShortStr, Value, basi
 use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use super::connector::Connector;
-use super::ends;
+use super::endpoints;
 use super::error::LinkError;
-use super::mark::with;
+use super::headers::with;
 use super::plan::{AckMode, Extent, Kind, LinkPlan, STREAM_OFFSET};
 
-/// The largest message body that a link accepts, in octets.
+/// The largest message body that a link accepts, in bytes.
 const MAX_BODY: u64 = 512 << 20;
 /// The most memory reserved for a body before it has arrived.
 const AHEAD: u64 = 1 << 20;
@@ -29,7 +29,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Its approximate size in octets.
+    /// Its approximate size in bytes.
     pub(super) fn size(&self) -> u64 {
         (self.properties.len() + self.body.len()) as u64
     }
@@ -97,7 +97,7 @@ impl Source {
             site.check(connector, &uri, plan).await?;
         }
         let (client, declared) =
-            ends::open_source(connector, &uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
+            endpoints::open_source(connector, &uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
         let mut source = Self {
             client,
             queue: declared.queue,

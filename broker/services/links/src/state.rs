@@ -50,11 +50,11 @@ pub struct LinkState {
     ready: AtomicU64,
     /// The offset at which to continue reading a stream.
     next: AtomicU64,
-    told: Mutex<Told>,
+    status: Mutex<Status>,
 }
 
 #[derive(Debug)]
-struct Told {
+struct Status {
     condition: Condition,
     since: SystemTime,
     last_error: Option<(String, SystemTime)>,
@@ -100,7 +100,7 @@ impl Default for LinkState {
             unconfirmed: AtomicU64::new(0),
             ready: AtomicU64::new(UNKNOWN),
             next: AtomicU64::new(UNKNOWN),
-            told: Mutex::new(Told {
+            status: Mutex::new(Status {
                 condition: Condition::Starting,
                 since: SystemTime::now(),
                 last_error: None,
@@ -116,14 +116,14 @@ impl Default for LinkState {
 impl LinkState {
     /// Sets what the link is doing.
     pub(super) fn is(&self, condition: Condition) {
-        let mut told = self.told.lock();
-        if told.condition != condition {
+        let mut status = self.status.lock();
+        if status.condition != condition {
             if matches!(condition, Condition::Starting | Condition::Waiting | Condition::Terminated) {
                 // Nothing moves in these states, and nobody calls `measure`.
-                told.rate = 0.0;
-                told.measured = (Instant::now(), self.total());
+                status.rate = 0.0;
+                status.measured = (Instant::now(), self.total());
             }
-            (told.condition, told.since) = (condition, SystemTime::now());
+            (status.condition, status.since) = (condition, SystemTime::now());
         }
     }
 
@@ -139,21 +139,21 @@ impl LinkState {
         let returned = self.unconfirmed.swap(0, Ordering::Relaxed);
         let ready = self.ready.load(Ordering::Relaxed);
         self.ready.store(ready.saturating_add(returned), Ordering::Relaxed);
-        let mut told = self.told.lock();
-        told.failures += 1;
-        told.last_error = Some((error, SystemTime::now()));
-        told.moved_before = self.total();
+        let mut status = self.status.lock();
+        status.failures += 1;
+        status.last_error = Some((error, SystemTime::now()));
+        status.moved_before = self.total();
     }
 
     /// Why the link moves nothing now: the target blocks it, or it has failed and moved nothing since.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        let told = self.told.lock();
-        if let Condition::Blocked(reason) = &told.condition {
+        let status = self.status.lock();
+        if let Condition::Blocked(reason) = &status.condition {
             return Some(reason.clone());
         }
-        let (error, _) = told.last_error.as_ref()?;
-        (self.total() == told.moved_before).then(|| error.clone())
+        let (error, _) = status.last_error.as_ref()?;
+        (self.total() == status.moved_before).then(|| error.clone())
     }
 
     pub(super) fn moved(&self, messages: u64) {
@@ -183,16 +183,16 @@ impl LinkState {
         self.unconfirmed.store(unconfirmed, Ordering::Relaxed);
         self.ready.store(ready.unwrap_or(UNKNOWN), Ordering::Relaxed);
         let moved = self.moved.load(Ordering::Relaxed);
-        let mut told = self.told.lock();
-        let (at, before) = told.measured;
+        let mut status = self.status.lock();
+        let (at, before) = status.measured;
         let seconds = at.elapsed().as_secs_f64();
         // A moving average over about three seconds.
         let weight = (seconds / 3.0).min(1.0);
-        told.rate += weight * (moved.saturating_sub(before) as f64 / seconds.max(1e-3) - told.rate);
-        if told.rate < 0.05 {
-            told.rate = 0.0;
+        status.rate += weight * (moved.saturating_sub(before) as f64 / seconds.max(1e-3) - status.rate);
+        if status.rate < 0.05 {
+            status.rate = 0.0;
         }
-        told.measured = (Instant::now(), moved);
+        status.measured = (Instant::now(), moved);
         moved > before
     }
 
@@ -205,20 +205,20 @@ impl LinkState {
     /// The current state.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let told = self.told.lock();
+        let status = self.status.lock();
         let ready = self.ready.load(Ordering::Relaxed);
         let unconfirmed = self.unconfirmed.load(Ordering::Relaxed);
         Snapshot {
-            condition: told.condition.clone(),
-            since: told.since,
-            last_error: told.last_error.clone(),
-            failures: told.failures,
+            condition: status.condition.clone(),
+            since: status.since,
+            last_error: status.last_error.clone(),
+            failures: status.failures,
             moved: self.moved.load(Ordering::Relaxed),
             bytes: self.bytes.load(Ordering::Relaxed),
             refused: self.refused.load(Ordering::Relaxed),
             unconfirmed,
             lag: (ready != UNKNOWN).then(|| ready + unconfirmed),
-            rate: told.rate,
+            rate: status.rate,
         }
     }
 }

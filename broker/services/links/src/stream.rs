@@ -26,8 +26,8 @@ pub(super) async fn last_offset(
     let (mut last, by) = (None, Instant::now() + LAST_PART);
     while Instant::now() < by {
         // A stream that was just written to may still report a length of 0.
-        let patience = if last.is_some() || source.length == 0 { LAST_QUIET } else { LAST_PART };
-        let Ok(turned) = timeout(patience, source.client.turn(std::future::pending())).await else { break };
+        let limit = if last.is_some() || source.length == 0 { LAST_QUIET } else { LAST_PART };
+        let Ok(turned) = timeout(limit, source.client.turn(std::future::pending())).await else { break };
         turned.map_err(LinkError::source)?;
         while let Some(delivery) = source.next()? {
             source.acknowledge(delivery.tag, false);

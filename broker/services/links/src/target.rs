@@ -4,12 +4,12 @@ use warren_amqp::{Method, Payload, ShortStr, basic};
 use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use super::connector::Connector;
-use super::ends;
+use super::endpoints;
 use super::error::LinkError;
 use super::plan::{AckMode, LinkPlan, To};
 use super::source::Delivery;
 
-/// Nothing more is published while this many octets wait for the target's socket.
+/// Nothing more is published while this many bytes wait for the target's socket.
 const BACKLOG: usize = 512 * 1024;
 
 /// The target's confirm or refusal of one or more messages.
@@ -40,7 +40,7 @@ impl Target {
         let brings = plan.source.site.is_some();
         let connector = if brings { connector.bringing_origins() } else { connector.clone() };
         let confirms = plan.ack == AckMode::OnConfirm;
-        let client = ends::open_target(&connector, uri, &name, to, confirms).await.map_err(LinkError::target)?;
+        let client = endpoints::open_target(&connector, uri, &name, to, confirms).await.map_err(LinkError::target)?;
         let (exchange, routing_key, mandatory) = match to {
             // Mandatory: if the queue is deleted, the message comes back instead of being lost,
             // and the link declares the queue again.

@@ -15,14 +15,14 @@ use warren_membership::Membership;
 use warren_policy::Prepared;
 
 use super::inbox::{Event, Inbox};
-use super::message::{self, Meaning, Message};
+use super::message::{self, Message, Request};
 use super::publisher::{Address, Publisher};
-use super::reading::Reading;
-use super::undecided::{Errand, Room, Step, Ticket, Undecided};
+use super::read_progress::ReadProgress;
+use super::undecided::{Purpose, Room, Step, Ticket, Undecided};
 
 /// How much a coordinator holds in memory.
 const ROOM: Room = Room { messages: 100_000, bytes: 64 << 20 };
-/// Nothing more is published or read while this many octets wait for the broker.
+/// Nothing more is published or read while this many bytes wait for the broker.
 const BACKLOG: usize = 512 * 1024;
 /// How often it looks whether an interval is over.
 const TICK: Duration = Duration::from_millis(250);
@@ -30,8 +30,8 @@ const TICK: Duration = Duration::from_millis(250);
 /// its connection.
 const DRAIN: Duration = Duration::from_secs(2);
 /// The first and the longest wait before it connects again.
-const AGAIN: Duration = Duration::from_millis(100);
-const AGAIN_MOST: Duration = Duration::from_secs(2);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// A run that took so long was well, so the waits begin anew.
 const WELL: Duration = Duration::from_secs(10);
 /// When a queue moves, the last coordinator has it for a moment. Only failures after that are
@@ -76,7 +76,7 @@ impl fmt::Display for Plan {
 
 /// Runs the coordinator until `stop`.
 pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector, stop: CancellationToken) {
-    let (mut failures, mut wait) = (0_u32, AGAIN);
+    let (mut failures, mut wait) = (0_u32, RECONNECT_DELAY);
     while !stop.is_cancelled() {
         let begun = Instant::now();
         let opened = tokio::select! {
@@ -89,7 +89,7 @@ pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector
         };
         let Err(error) = ran else { return };
         if begun.elapsed() >= WELL {
-            (failures, wait) = (0, AGAIN);
+            (failures, wait) = (0, RECONNECT_DELAY);
         }
         failures += 1;
         if failures > USUAL && failures.is_power_of_two() {
@@ -98,7 +98,7 @@ pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector
             debug!(of = %plan, %error, failures, "prepared-message coordinator interrupted");
         }
         tokio::select! {
-            () = sleep(wait) => wait = (wait * 2).min(AGAIN_MOST),
+            () = sleep(wait) => wait = (wait * 2).min(MAX_RECONNECT_DELAY),
             () = stop.cancelled() => return,
         }
     }
@@ -126,7 +126,7 @@ struct Run<'a> {
     client: Client,
     inbox: Inbox,
     publisher: Publisher,
-    reading: Reading,
+    reading: ReadProgress,
     undecided: Undecided,
     warned: Option<Instant>,
 }
@@ -139,7 +139,7 @@ impl<'a> Run<'a> {
             client,
             inbox: Inbox::default(),
             publisher: Publisher::default(),
-            reading: Reading::default(),
+            reading: ReadProgress::default(),
             undecided: Undecided::new(plan.settings.clone(), ROOM, Instant::now()),
             warned: None,
         }
@@ -187,9 +187,9 @@ impl<'a> Run<'a> {
             Event::Delivery { tag, properties, body } => {
                 self.reading.take();
                 match message::read(properties, body) {
-                    Meaning::Prepared(message) => self.undecided.prepared(tag, message, now),
-                    Meaning::Decision(id, decision) => self.undecided.decided(tag, &id, decision),
-                    Meaning::Neither(message, why) => self.undecided.strange(tag, message, why),
+                    Request::Prepared(message) => self.undecided.prepared(tag, message, now),
+                    Request::Decision(id, decision) => self.undecided.decided(tag, &id, decision),
+                    Request::Neither(message, why) => self.undecided.strange(tag, message, why),
                 }
             }
             Event::Returned(address) => self.publisher.returned(address),
@@ -205,12 +205,12 @@ impl<'a> Run<'a> {
     fn answer(&mut self, ticket: Ticket, arrived: bool, now: Instant) {
         if !arrived {
             let Prepared { exchange, check_queue, .. } = &self.plan.settings;
-            match ticket.errand {
-                Errand::Commit => {
+            match ticket.purpose {
+                Purpose::Commit => {
                     self.warn(&format!("no queue bound to exchange '{exchange}' accepts a committed message"))
                 }
-                Errand::Question(_) => self.warn(&format!("queue '{check_queue}' does not accept a check-back")),
-                Errand::Hold(_) => self.warn(&format!("queue '{}{HELD}' does not accept a message", self.plan.queue)),
+                Purpose::Question(_) => self.warn(&format!("queue '{check_queue}' does not accept a check-back")),
+                Purpose::Hold(_) => self.warn(&format!("queue '{}{HELD}' does not accept a message", self.plan.queue)),
             }
         }
         self.undecided.answered(ticket, arrived, now);
@@ -235,16 +235,16 @@ impl<'a> Run<'a> {
 
     fn publish(&mut self, ticket: Ticket, message: &Message) {
         let Prepared { exchange, check_queue, .. } = &self.plan.settings;
-        let (exchange, key, properties) = match ticket.errand {
-            Errand::Commit => {
+        let (exchange, key, properties) = match ticket.purpose {
+            Purpose::Commit => {
                 // A publish to an exchange that is not there would end the connection.
                 if !self.can_publish_to(exchange) {
                     return self.answer(ticket, false, Instant::now());
                 }
                 (ShortStr::truncated(exchange), message.key.clone(), message.committed())
             }
-            Errand::Question(number) => (ShortStr::EMPTY, ShortStr::truncated(check_queue), message.question(number)),
-            Errand::Hold(why) => {
+            Purpose::Question(number) => (ShortStr::EMPTY, ShortStr::truncated(check_queue), message.question(number)),
+            Purpose::Hold(why) => {
                 let name = format!("{}{HELD}", self.plan.queue);
                 self.warn(&format!("a message is moved to queue '{name}': {why}"));
                 self.ensure(&name);

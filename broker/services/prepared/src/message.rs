@@ -35,7 +35,7 @@ pub(crate) enum Decision {
 
 /// What a message from an application means.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum Request {
     /// It is to be kept until it is decided.
     Prepared(Message),
     /// It decides the prepared message with this id.
@@ -45,10 +45,10 @@ pub(crate) enum Meaning {
 }
 
 /// Reads a message from the queue.
-pub(crate) fn read(properties: Bytes, body: Bytes) -> Meaning {
+pub(crate) fn read(properties: Bytes, body: Bytes) -> Request {
     let Ok(parsed) = Properties::parse(&properties) else {
         let message = Message { properties, body, ..Message::default() };
-        return Meaning::Neither(message, "its properties are malformed");
+        return Request::Neither(message, "its properties are malformed");
     };
     let (id, headers) = (parsed.message_id().unwrap_or_default(), parsed.headers().unwrap_or_default());
     let key = match headers.get(ROUTING_KEY) {
@@ -58,19 +58,19 @@ pub(crate) fn read(properties: Bytes, body: Bytes) -> Meaning {
     let decision = headers.get(PREPARED);
     let message = Message { id, key: key.clone().unwrap_or_default(), properties, body };
     if message.id.is_empty() {
-        return Meaning::Neither(message, "it has no message_id");
+        return Request::Neither(message, "it has no message_id");
     }
     match (decision.as_ref().map(Value::as_str), key) {
-        (None, Some(_)) => Meaning::Prepared(message),
-        (None, None) => Meaning::Neither(message, "it has no routing key in the header x-routing-key"),
-        (Some(Some("commit")), _) => Meaning::Decision(message.id, Decision::Commit),
-        (Some(Some("rollback")), _) => Meaning::Decision(message.id, Decision::Rollback),
-        (Some(_), _) => Meaning::Neither(message, "its header x-prepared is neither commit nor rollback"),
+        (None, Some(_)) => Request::Prepared(message),
+        (None, None) => Request::Neither(message, "it has no routing key in the header x-routing-key"),
+        (Some(Some("commit")), _) => Request::Decision(message.id, Decision::Commit),
+        (Some(Some("rollback")), _) => Request::Decision(message.id, Decision::Rollback),
+        (Some(_), _) => Request::Neither(message, "its header x-prepared is neither commit nor rollback"),
     }
 }
 
 impl Message {
-    /// Its approximate size in octets.
+    /// Its approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.properties.len() + self.body.len()
     }
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn a_committed_message_is_as_it_was_prepared() {
-        let said = FieldTable::from([("a", 1_i64.into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
-        let Meaning::Prepared(message) = read(properties("m", said).encode(), "x".into()) else {
+        let given = FieldTable::from([("a", 1_i64.into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
+        let Request::Prepared(message) = read(properties("m", given).encode(), "x".into()) else {
             panic!("not prepared")
         };
         assert_eq!((message.id.as_ref(), message.key.as_str()), (&b"m"[..], "k"));
@@ -160,8 +160,8 @@ mod tests {
     /// Otherwise who may write to the queue could write to any.
     #[test]
     fn a_question_goes_nowhere_but_to_its_queue() {
-        let said = FieldTable::from([("BCC", "any".into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
-        let Meaning::Prepared(message) = read(properties("m", said).encode(), "x".into()) else {
+        let given = FieldTable::from([("BCC", "any".into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
+        let Request::Prepared(message) = read(properties("m", given).encode(), "x".into()) else {
             panic!("not prepared")
         };
         let question = message.question(2);
@@ -173,15 +173,15 @@ mod tests {
     #[test]
     fn what_is_neither_prepared_nor_a_decision_says_why() {
         let read = |id, headers| read(properties(id, headers).encode(), Bytes::new());
-        let decision = |said: &'static str| FieldTable::from([(PREPARED, said.into())]);
-        assert_eq!(read("m", decision("commit")), Meaning::Decision("m".into(), Decision::Commit));
-        assert_eq!(read("m", decision("rollback")), Meaning::Decision("m".into(), Decision::Rollback));
+        let decision = |given: &'static str| FieldTable::from([(PREPARED, given.into())]);
+        assert_eq!(read("m", decision("commit")), Request::Decision("m".into(), Decision::Commit));
+        assert_eq!(read("m", decision("rollback")), Request::Decision("m".into(), Decision::Rollback));
         for (id, headers, expected) in [
             ("", decision("commit"), "message_id"),
             ("m", decision("check"), "neither commit nor rollback"),
             ("m", FieldTable::default(), "x-routing-key"),
         ] {
-            let Meaning::Neither(message, why) = read(id, headers) else { panic!("{id} {expected}") };
+            let Request::Neither(message, why) = read(id, headers) else { panic!("{id} {expected}") };
             assert!(why.contains(expected), "{why}");
             assert_eq!(self::headers(&message.held(why)).last().unwrap().1, why.into());
         }

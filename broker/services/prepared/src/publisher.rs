@@ -62,12 +62,12 @@ impl Publisher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::undecided::Errand;
+    use crate::undecided::Purpose;
 
     #[test]
     fn a_returned_message_has_not_arrived_though_it_is_confirmed() {
         let mut publisher = Publisher::default();
-        let ticket = |tag| Ticket { tag, errand: Errand::Commit };
+        let ticket = |tag| Ticket { tag, purpose: Purpose::Commit };
         let address = |id: &'static str| Address { exchange: ShortStr::EMPTY, key: ShortStr::EMPTY, id: id.into() };
         for (tag, id) in [(7, "a"), (8, "b"), (9, "c")] {
             publisher.sent(ticket(tag), address(id));

@@ -22,11 +22,11 @@ use super::message::{Decision, Message};
 /// of a dead node back much sooner.
 const UNSETTLED: Duration = Duration::from_secs(30);
 /// The least time between two returns of what was passed over.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// How long a message waits after it was refused. The pause doubles with each further refusal.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause.
-const PAUSE_MOST: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Why a message with a `message_id` that another one has is held.
 const AMBIGUOUS: &str = "another prepared message has its message_id";
@@ -38,13 +38,13 @@ const UNANSWERED: &str = "it was not decided, and no question about it was answe
 pub(crate) struct Room {
     /// The most messages.
     pub(crate) messages: usize,
-    /// No more messages are taken once those that are held have this many octets.
+    /// No more messages are taken once those that are held have this many bytes.
     pub(crate) bytes: usize,
 }
 
 /// What a message is published for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Errand {
+pub(crate) enum Purpose {
     /// To ask about it. This is the number of the question.
     Question(u32),
     /// Because it is committed.
@@ -58,7 +58,7 @@ pub(crate) enum Errand {
 pub(crate) struct Ticket {
     /// The message's delivery tag.
     pub(crate) tag: u64,
-    pub(crate) errand: Errand,
+    pub(crate) purpose: Purpose,
 }
 
 /// What is to be done next.
@@ -236,10 +236,10 @@ impl Undecided {
     pub(crate) fn answered(&mut self, ticket: Ticket, arrived: bool, now: Instant) {
         let interval = self.interval();
         let Some(held) = self.held.get_mut(&ticket.tag) else { return };
-        let wait = match (ticket.errand, arrived) {
+        let wait = match (ticket.purpose, arrived) {
             // The decision came first.
-            (Errand::Question(_), _) if held.outcome.is_some() => return,
-            (Errand::Question(number), true) => {
+            (Purpose::Question(_), _) if held.outcome.is_some() => return,
+            (Purpose::Question(number), true) => {
                 (held.asked, held.refusals) = (number, 0);
                 interval
             }
@@ -247,7 +247,7 @@ impl Undecided {
             (_, false) => {
                 let doubled = PAUSE.saturating_mul(1_u32.checked_shl(held.refusals).unwrap_or(u32::MAX));
                 held.refusals += 1;
-                doubled.min(PAUSE_MOST)
+                doubled.min(MAX_PAUSE)
             }
         };
         self.wake(ticket.tag, now + wait);
@@ -272,9 +272,9 @@ impl Undecided {
                 Some(tag) => tag,
                 None => self.overdue()?,
             };
-            if let Some(errand) = self.errand(tag) {
+            if let Some(purpose) = self.purpose(tag) {
                 let message = self.held.get(&tag)?.message.clone();
-                return Some(Step::Publish(Ticket { tag, errand }, message));
+                return Some(Step::Publish(Ticket { tag, purpose }, message));
             }
         }
     }
@@ -285,12 +285,12 @@ impl Undecided {
     }
 
     /// What a message is to be published for now. `None`: it is done.
-    fn errand(&mut self, tag: u64) -> Option<Errand> {
+    fn purpose(&mut self, tag: u64) -> Option<Purpose> {
         let Prepared { checks, end, .. } = self.settings;
         let held = self.held.get_mut(&tag)?;
         held.due = None;
         if held.outcome.is_none() && held.asked < checks {
-            return Some(Errand::Question(held.asked + 1));
+            return Some(Purpose::Question(held.asked + 1));
         }
         let outcome = *held.outcome.get_or_insert(match end {
             End::Hold => Outcome::Hold(UNANSWERED),
@@ -298,8 +298,8 @@ impl Undecided {
             End::Rollback => Outcome::Rollback,
         });
         match outcome {
-            Outcome::Commit => Some(Errand::Commit),
-            Outcome::Hold(why) => Some(Errand::Hold(why)),
+            Outcome::Commit => Some(Purpose::Commit),
+            Outcome::Hold(why) => Some(Purpose::Hold(why)),
             Outcome::Rollback => {
                 self.finish(tag);
                 None
@@ -311,7 +311,7 @@ impl Undecided {
     fn give_back(&mut self, now: Instant) -> Option<u64> {
         if !self.returns {
             let has_room = self.held.len() <= self.room.messages / 2 && self.bytes <= self.room.bytes / 2;
-            let is_time = now >= self.returned + AGAIN && !self.passed_over.is_empty();
+            let is_time = now >= self.returned + RECONNECT_DELAY && !self.passed_over.is_empty();
             self.returns = is_time && (has_room || !self.is_full);
         }
         if !self.returns {

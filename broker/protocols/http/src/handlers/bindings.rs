@@ -20,8 +20,8 @@ use warren_definitions::fields::{Body, Field, Kind, optional};
 use crate::auth::User;
 use crate::error::ApiError;
 use crate::handlers::exchanges::name_of;
-use crate::handlers::queues::change::arguments_of;
 use crate::handlers::ids;
+use crate::handlers::queues::change::arguments_of;
 use crate::listing::Listing;
 use crate::state::Api;
 

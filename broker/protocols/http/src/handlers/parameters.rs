@@ -97,7 +97,7 @@ pub(crate) async fn set(
     }
     let key = ParameterKey { component, vhost, name };
     let invalid = |reason: String| ApiError::bad_request(format!("Validation failed\n\n{reason}\n"));
-    warren_links::check(api.cluster.configured_name(), &key, &value).map_err(invalid)?;
+    warren_links::check(api.cluster.configured_name(), &key, &value).map_err(|error| invalid(error.to_string()))?;
     let (is_new, value) = {
         let (catalog, owner) = (api.cluster.catalog(), user.principal());
         let authorized = warren_links::authorize(&catalog, &api.clients.settings().loopback_users, owner, &key, &value);

@@ -122,10 +122,10 @@ impl World {
         // A question may arrive after its message was decided.
         let Some(&(_, Sent::Prepared(of))) = self.unacked.get(&ticket.tag) else { return };
         if arrives {
-            match ticket.errand {
-                Errand::Commit => *self.published.entry(of).or_default() += 1,
-                Errand::Hold(_) => *self.held.entry(of).or_default() += 1,
-                Errand::Question(number) => self.questions.entry(of).or_default().push(number),
+            match ticket.purpose {
+                Purpose::Commit => *self.published.entry(of).or_default() += 1,
+                Purpose::Hold(_) => *self.held.entry(of).or_default() += 1,
+                Purpose::Question(number) => self.questions.entry(of).or_default().push(number),
             }
         }
         if is_heard {
@@ -271,7 +271,7 @@ fn a_second_message_with_the_same_id_is_not_lost() {
     world.undecided.prepared(3, other, world.now);
     assert_eq!(world.undecided.acknowledge(), Some(2));
     let Some(Step::Publish(ticket, message)) = world.undecided.next(world.now) else { unreachable!() };
-    assert_eq!((ticket, message.body.as_ref()), (Ticket { tag: 3, errand: Errand::Hold(AMBIGUOUS) }, &b"other"[..]));
+    assert_eq!((ticket, message.body.as_ref()), (Ticket { tag: 3, purpose: Purpose::Hold(AMBIGUOUS) }, &b"other"[..]));
     world.undecided.decided(4, &id(1).id, Decision::Rollback);
     assert!(world.undecided.next(world.now).is_none());
     assert_eq!([(); 2].map(|()| world.undecided.acknowledge()), [Some(1), Some(4)], "the decision comes last");

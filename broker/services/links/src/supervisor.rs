@@ -1,5 +1,5 @@
 //! Keeps the right links running on this node: those that the catalog asks for and that are
-//! placed here, as long as the node has a lease. Looks again whenever the catalog or the set of
+//! placed here, as long as the node has a lease. Reconciles whenever the catalog or the set of
 //! live nodes changes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,19 +17,19 @@ use warren_catalog::{Command, ParameterKey};
 use warren_membership::{Membership, clock};
 
 use super::connector::Connector;
-use super::ends;
+use super::endpoints;
 use super::error::LinkError;
 use super::link::{Demand, Ended, Link};
 use super::placement;
 use super::plan::{From, Kind, LinkKey, LinkPlan, Origin};
+use super::planner::Planner;
 use super::shovel;
 use super::state::{Condition, LinkState, Snapshot};
-use super::wanted::Wanted;
 
-/// The least time between two looks, so that a busy catalog does not cause one for every change.
+/// The minimum time between two passes, so that a busy catalog does not cause one for every change.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The most time between two looks: nothing announces that a lease has expired.
-const LOOK: Duration = Duration::from_millis(500);
+/// The maximum time between two passes: nothing announces that a lease has expired.
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The links of this node.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl Links {
         running.values().map(|link| (Arc::clone(&link.plan), link.state.snapshot())).collect()
     }
 
-    /// Stops a link; the next look starts it again. Returns false if the link does not run here.
+    /// Stops a link; the next pass starts it again. Returns false if the link does not run here.
     pub fn restart(&self, key: &LinkKey) -> bool {
         let running = self.running.lock();
         running.get(key).is_some_and(|link| {
@@ -88,7 +88,7 @@ impl Links {
         }
     }
 
-    /// Aborts the links that were told to stop and have not ended yet.
+    /// Aborts the links that were cancelled and have not ended yet.
     fn abandon(&self) {
         for link in self.running.lock().values() {
             // A link that is done may still have to remove its parameter.
@@ -112,7 +112,7 @@ impl Links {
 }
 
 /// Keeps the links that the catalog wants on this node running, until `stop`.
-pub async fn keep(
+pub async fn supervise(
     links: Arc<Links>,
     membership: Membership,
     cluster: String,
@@ -120,7 +120,7 @@ pub async fn keep(
     shards: Shards,
     stop: CancellationToken,
 ) {
-    let mut wanted = Wanted::new(cluster);
+    let mut planner = Planner::new(cluster);
     let (mut applied, mut live, lease) = (membership.applied(), membership.live(), membership.lease());
     let me = membership.process();
     loop {
@@ -131,7 +131,7 @@ pub async fn keep(
             let live = live.borrow_and_update().clone();
             applied.mark_unchanged();
             let catalog = membership.state();
-            let plans = wanted.look(&catalog);
+            let plans = planner.plans(&catalog);
             all = Some(plans.iter().map(|plan| plan.key.clone()).collect());
             let is_active = !warren_broker::standby::is_passive(&catalog);
             for plan in plans {
@@ -140,8 +140,8 @@ pub async fn keep(
                 }
             }
         } else {
-            // These links were told to stop at the last look. Without the cluster, what they wait
-            // for never comes, and the nodes that run them now need the messages that they hold.
+            // These links were cancelled at the last pass. Without the cluster their requests
+            // never complete, and the nodes that run them now need the messages that they hold.
             links.abandon();
         }
         links.reconcile(
@@ -163,7 +163,7 @@ pub async fn keep(
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
             _ = live.changed() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(MAX_INTERVAL) => {}
         }
     }
     links.stop().await;
@@ -219,12 +219,12 @@ async fn retire(plan: Arc<LinkPlan>, connector: Connector) {
     for uri in &plan.source.uris {
         let removed = async {
             let Some(site) = &plan.source.site else {
-                return ends::retire(&connector, uri, &plan.key.to_string(), queue, false)
+                return endpoints::retire(&connector, uri, &plan.key.to_string(), queue, false)
                     .await
                     .map_err(LinkError::source);
             };
             let uri = site.complete(uri)?;
-            ends::retire(&connector, &uri, &plan.key.to_string(), queue, true).await.map_err(LinkError::source)
+            endpoints::retire(&connector, &uri, &plan.key.to_string(), queue, true).await.map_err(LinkError::source)
         };
         match removed.await {
             Ok(()) => return,

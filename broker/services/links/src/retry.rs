@@ -17,7 +17,7 @@ use super::source::Delivery;
 const PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause: a blocked way is retried at least this often, as one message costs next to
 /// nothing.
-const PAUSE_MOST: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Exchange and routing key.
 type Way = (ShortStr, ShortStr);
@@ -94,7 +94,7 @@ impl Held {
         // Messages that were already on their way then are refused for the same reason.
         if number >= lane.since {
             lane.until = Some(now + lane.pause);
-            lane.pause = (lane.pause * 2).min(PAUSE_MOST);
+            lane.pause = (lane.pause * 2).min(MAX_PAUSE);
             lane.since = next;
         }
     }

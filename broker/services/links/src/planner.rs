@@ -1,4 +1,4 @@
-//! Which links the catalog asks for, on all nodes together.
+//! Plans all links that the catalog defines, for the whole cluster.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,13 @@ use warren_catalog::{Pattern, State};
 use warren_policy::Link;
 
 use super::authority::Authority;
+use super::error::PlanError;
 use super::federation::{self, Here, Upstreams};
 use super::plan::{LinkPlan, Origin};
 use super::{parameters, shovel, sites};
 
 /// The plans of all links, compiled again when the catalog changes.
-pub(super) struct Wanted {
+pub(super) struct Planner {
     cluster: String,
     /// The revisions of parameters and policies that the plans were compiled from.
     from: Option<(u64, u64)>,
@@ -22,16 +23,16 @@ pub(super) struct Wanted {
     /// exchanges and bindings.
     by_policy: bool,
     plans: Vec<LinkPlan>,
-    /// Errors that were logged already: each is logged once, not at every look.
-    told: BTreeSet<String>,
+    /// Errors that were logged already: each is logged once, not at every pass.
+    logged: BTreeSet<String>,
 }
 
-impl Wanted {
+impl Planner {
     pub(super) const fn new(cluster: String) -> Self {
-        Self { cluster, from: None, by_policy: false, plans: Vec::new(), told: BTreeSet::new() }
+        Self { cluster, from: None, by_policy: false, plans: Vec::new(), logged: BTreeSet::new() }
     }
 
-    pub(super) fn look(&mut self, catalog: &State) -> &[LinkPlan] {
+    pub(super) fn plans(&mut self, catalog: &State) -> &[LinkPlan] {
         let from = (catalog.parameters().revision(), catalog.policies().revision());
         let changed = self.from.replace(from) != Some(from);
         if changed {
@@ -43,12 +44,12 @@ impl Wanted {
             if self.by_policy {
                 of_policies(&self.cluster, catalog, &mut found);
             }
-            for error in found.errors.difference(&self.told) {
+            for error in found.errors.difference(&self.logged) {
                 warn!("{error}");
             }
-            (self.plans, self.told) = (found.plans, found.errors);
+            (self.plans, self.logged) = (found.plans, found.errors);
         }
-        // Permissions have no revision, so they are checked at every look.
+        // Permissions have no revision, so they are checked at every pass.
         self.plans.iter_mut().for_each(|plan| Authority::review(plan, catalog));
         &self.plans
     }
@@ -62,7 +63,7 @@ struct Found {
 }
 
 impl Found {
-    fn add(&mut self, vhost: &str, what: &str, plan: Result<LinkPlan, String>) {
+    fn add(&mut self, vhost: &str, what: &str, plan: Result<LinkPlan, PlanError>) {
         match plan {
             Ok(plan) => self.plans.push(plan),
             Err(error) => {
@@ -97,10 +98,10 @@ fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
             }
             continue;
         }
-        let Some(wanted) = upstreams_of(link) else {
-            found.add(&queue.vhost, &what, shovel_of(here, &queue.name, link));
-            continue;
-        };
+        if let Link::Shovel(text) = link {
+            found.add(&queue.vhost, &what, shovel_of(here, &queue.name, text));
+        }
+        let Some(wanted) = upstreams_of(link) else { continue };
         for (name, upstream) in federation::upstreams(catalog, &queue.vhost, &wanted) {
             let plan = upstream.and_then(|upstream| federation::queue_link(here, &queue.name, &name, &upstream));
             found.add(&queue.vhost, &what, plan);
@@ -139,9 +140,8 @@ fn upstreams_of(link: &Link) -> Option<Upstreams<'_>> {
 
 /// The shovel that a policy defines for this queue; it goes to a queue of the same name by
 /// default.
-fn shovel_of(here: Here<'_>, queue: &str, link: &Link) -> Result<LinkPlan, String> {
-    let Link::Shovel(text) = link else { return Err("not a shovel".to_owned()) };
-    let mut value: serde_json::Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+fn shovel_of(here: Here<'_>, queue: &str, text: &str) -> Result<LinkPlan, PlanError> {
+    let mut value: serde_json::Value = serde_json::from_str(text)?;
     if let Some(object) = value.as_object_mut() {
         let own = serde_json::Value::from(Uri::local(here.vhost).to_string());
         if let Some(uris) = object.get_mut("dest-uri") {
@@ -158,7 +158,7 @@ fn shovel_of(here: Here<'_>, queue: &str, link: &Link) -> Result<LinkPlan, Strin
             object.insert("dest-queue".to_owned(), queue.into());
         }
     }
-    let read = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    let read = serde_json::from_value(value)?;
     shovel::plan(here.cluster, here.vhost, queue, Origin::Policy, read)
 }
 
@@ -171,8 +171,8 @@ mod tests {
     fn a_policys_shovel_is_in_the_virtual_host_of_its_queues() {
         let here = Here { cluster: "c", vhost: "a/b" };
         for (uri, vhost) in [(r#""amqp://""#, "a/b"), (r#"["amqp://"]"#, "a/b"), (r#""amqp://far""#, "/")] {
-            let link = Link::Shovel(format!(r#"{{"dest-uri": {uri}, "dest-queue": "there"}}"#));
-            let plan = shovel_of(here, "q", &link).unwrap();
+            let text = format!(r#"{{"dest-uri": {uri}, "dest-queue": "there"}}"#);
+            let plan = shovel_of(here, "q", &text).unwrap();
             assert_eq!((plan.source.uris[0].vhost.as_str(), plan.target.uris[0].vhost.as_str()), ("a/b", vhost));
         }
     }

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 /// How far a queue has been read.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct ReadProgress {
     /// Messages taken from it.
     taken: u64,
     /// Whether a request for its length is unanswered.
@@ -16,7 +16,7 @@ pub(crate) struct Reading {
     mark: Option<(Instant, u64)>,
 }
 
-impl Reading {
+impl ReadProgress {
     /// Whether to ask for the queue's length now.
     pub(crate) fn ask(&mut self, now: Instant) -> bool {
         let asks = !self.is_asked && self.mark.is_none();
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn time_goes_on_when_what_was_there_is_read() {
-        let (mut reading, now) = (Reading::default(), Instant::now());
+        let (mut reading, now) = (ReadProgress::default(), Instant::now());
         assert!(reading.ask(now) && !reading.ask(now), "one request at a time");
         reading.take();
         reading.length(1);

@@ -218,8 +218,8 @@ mod tests {
 
     #[test]
     fn only_warrens_word_for_a_place_is_passed_on() {
-        let said = FieldTable::from([(origin::HEADER, Value::from("1-2-3-4-4")), ("k", Value::from("v"))]);
-        let bare = PropertiesBuilder { headers: Some(said), ..Default::default() }.encode();
+        let given = FieldTable::from([(origin::HEADER, Value::from("1-2-3-4-4")), ("k", Value::from("v"))]);
+        let bare = PropertiesBuilder { headers: Some(given), ..Default::default() }.encode();
         let marks = Marks { passed: Some((RECEIVED_FROM, FieldTable::default())), ..Marks::default() };
         for (product, stays) in [("Warren", true), ("RabbitMQ", false)] {
             let server = FieldTable::from([("product", Value::from(product))]);

@@ -18,8 +18,8 @@ use super::coordinator::{self, HELD, Plan};
 
 /// The least time between two looks, so that a busy catalog does not cause one for every change.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The most time between two looks: nothing announces that a lease has expired.
-const LOOK: Duration = Duration::from_millis(500);
+/// The maximum time between two passes: nothing announces that a lease has expired.
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Running {
     plan: Plan,
@@ -28,7 +28,7 @@ struct Running {
 }
 
 /// Keeps the coordinators that the catalog wants on this node running, until `stop`.
-pub async fn keep(membership: Membership, connector: Connector, stop: CancellationToken) {
+pub async fn supervise(membership: Membership, connector: Connector, stop: CancellationToken) {
     let mut running: Vec<Running> = Vec::new();
     let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
     while !stop.is_cancelled() {
@@ -58,7 +58,7 @@ pub async fn keep(membership: Membership, connector: Connector, stop: Cancellati
         tokio::select! {
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(MAX_INTERVAL) => {}
         }
     }
     running.iter().for_each(|one| one.stop.cancel());
