@@ -1,7 +1,7 @@
 //! Holds back publishers when memory or disk run low: compares this node's with their limits, and
 //! takes in the other nodes' alarms. An alarm on one live node holds back the publishers of all
-//! nodes, since their messages go everywhere. It lifts by itself. Only reading from publishing
-//! connections stops: mirrors, consumers and acknowledgements go on, as the alarm could not lift
+//! nodes, since their messages go everywhere. It clears automatically. Only reading from publishing
+//! connections stops: mirrors, consumers and acknowledgements continue, as the alarm could not clear
 //! otherwise. (`lag.rs`, `files.rs` and the watcher of the policy file have alarms that are
 //! reported with these, but do not hold back publishers.)
 
@@ -24,7 +24,7 @@ const MEMORY: &str = "memory";
 const DISK: &str = "disk";
 
 /// The alarm for a node whose ports for other nodes are open to everybody on its network. It stays
-/// for as long as the node runs, and holds back nobody.
+/// for as long as the node runs, and blocks no publisher.
 pub(super) fn unguarded(config: &Config, trust: &Trust) -> watch::Receiver<Option<String>> {
     let alarm = (config.is_reachable() && trust.is_open()).then(|| {
         warn!(
@@ -58,7 +58,7 @@ pub(super) async fn watch(
             }
             own = now;
         }
-        // These alarms hold back nobody, or only the publishers of some queues, by other means.
+        // These alarms block no publishers, or only those of some queues, by other means.
         let all: Vec<String> = own.iter().cloned().chain(others.iter().filter_map(|it| it.borrow().clone())).collect();
         if all != told {
             membership.set_alarms(all.clone());
@@ -153,10 +153,10 @@ fn group_limit(root: &Path, process: &str) -> Option<u64> {
     own.ancestors().filter_map(|above| limit(mount.join(above).join(name))).min()
 }
 
-/// Free disk space in bytes where the folder is.
+/// Free bytes on the directory's disk.
 #[must_use]
-pub fn free(folder: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
+pub fn free(directory: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
     Some(disk.f_bavail * disk.f_frsize)
 }
 

@@ -20,10 +20,10 @@ use warren_shard::step::CatalogRequest;
 
 use super::handle::propose;
 
-/// The most requests that are proposed at a time.
+/// The maximum number of requests that are proposed at a time.
 const PROPOSED: usize = 4096;
 
-/// What a request is about. Of two requests about the same subject only the later one counts.
+/// The subject of a request. Of two requests about the same subject only the later one counts.
 type Subject = (QueueId, Discriminant<CatalogRequest>, Epoch);
 
 /// Requests on their way to the catalog.

@@ -1,4 +1,4 @@
-//! What a new cluster starts with: its definitions, or the first administrator and the default
+//! The initial content of a new cluster: its definitions, or the first administrator and the default
 //! vhost, as in RabbitMQ. Every node creates them if it starts and finds no user at all. Doing so
 //! twice changes nothing.
 

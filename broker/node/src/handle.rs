@@ -74,7 +74,7 @@ pub(super) struct Node {
     pub(super) stage: Mutex<Stage>,
     /// See [`Control::awaits_peers`].
     pub(super) awaits_peers: AtomicBool,
-    /// Why the node's policy file is not in force, if it is not.
+    /// Why the node's policy file is not in effect, if it is not.
     pub(super) policy_file: watch::Receiver<Option<String>>,
     /// The open connections and the statistics of all protocols.
     pub(super) registry: Arc<Registry>,
@@ -301,7 +301,7 @@ impl Control for Node {
         let certificate = |(protocol, file): (&'static str, &Option<PathBuf>)| {
             let address = self.listeners.iter().find(|(known, _)| *known == protocol)?.1;
             let file = file.as_ref()?;
-            // If the certificate cannot be read, the log says so, and clients still get the previous
+            // If the certificate cannot be read, the error is logged, and clients still get the previous
             // one.
             let ends = warren_tls::ends(file).ok()?;
             Some(Certificate { protocol, address, file: file.display().to_string(), ends })

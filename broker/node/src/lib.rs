@@ -6,9 +6,9 @@
 //! - `handle.rs` is the node as protocols and services see it; `services.rs` starts the services
 //! - `clients.rs` reports on this node's clients to the others, and disconnects those that have
 //!   to go
-//! - `opening.rs` opens the data folder; `settings.rs` turns the configuration into the parts'
+//! - `data_directory.rs` opens the data directory; `settings.rs` turns the configuration into the parts'
 //!   settings; `rules.rs` compiles queues' rules
-//! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `files.rs` the number of
+//! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
 //!   open files
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` sets up a new cluster; `log.rs` publishes the log to its exchange
@@ -16,13 +16,13 @@
 mod alarms;
 mod catalog_requests;
 mod clients;
+mod data_directory;
 mod events;
-mod files;
+mod file_limit;
 mod first_start;
 mod handle;
 mod lag;
 mod log;
-mod opening;
 mod readiness;
 mod rules;
 mod services;
@@ -75,10 +75,10 @@ const CLOSE_LINKS: Duration = Duration::from_secs(5);
 /// How long handing over to the other nodes may take.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
-/// Why a node did not start, or could not go on.
+/// Why a node did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The queues in it cannot be used, or there is no thread for them.
@@ -94,7 +94,7 @@ pub enum NodeError {
         option: &'static str,
         /// Its value.
         value: String,
-        /// What is wrong with it.
+        /// The cause.
         error: io::Error,
     },
     /// The cluster's secret cannot be used.
@@ -111,7 +111,7 @@ pub enum NodeError {
     Definitions {
         /// The file.
         file: PathBuf,
-        /// Its mistakes, or why it cannot be read.
+        /// Its errors, or why it cannot be read.
         reason: String,
     },
     /// The node's part in the catalog failed while it ran.
@@ -126,16 +126,16 @@ impl NodeError {
     /// Whether running the program again may help, at once or when the machine has more of some
     /// resource.
     #[must_use]
-    pub fn is_to_be_run_again(&self) -> bool {
+    pub fn is_restartable(&self) -> bool {
         matches!(self, Self::Membership(MembershipError::BegunAnew)) || is_shortage(self)
     }
 }
 
-/// Runs a node until `stop`, then hands over its work before it ends, so that nobody has to wait
-/// for it.
+/// Runs a node until `stop`, then hands over its work before it ends, so that clients need not wait
+/// for an election.
 ///
 /// # Errors
-/// If it cannot start, or cannot go on.
+/// If it cannot start, or cannot continue.
 pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
     // Listeners come first, so that a wrong address is reported before anything else happens.
     let trust = settings::trust(&config)?;
@@ -146,7 +146,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let https = settings::https(&config)?;
     let tokens = settings::tokens(&config)?;
 
-    // Opening the data folder may take a while, and monitoring wants to know that the process
+    // Opening the data directory may take a while, and monitoring wants to know that the process
     // lives.
     let http = http.into_std()?;
     let early = TcpListener::from_std(http.try_clone()?)?;
@@ -158,7 +158,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     tokio::pin!(stop);
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
-        opened = opening::open(&config, shares.store, &waits) => opened?,
+        opened = data_directory::open(&config, shares.store, &waits) => opened?,
         () = &mut stop => return Ok(()),
     };
     let membership = Membership::open(
@@ -179,7 +179,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let routes = Arc::new(Routes::of_node(membership.process().node));
     let (blocked, is_blocked) = watch::channel(None);
     let (measured, resources) = watch::channel(Resources::default());
-    let (out_of_force, policy_file) = watch::channel(None);
+    let (policy_problem, policy_file) = watch::channel(None);
     let (registry, client_settings) = (Arc::<Registry>::default(), settings::clients(&config, shares.clients));
     let node = Arc::new(Node {
         database: Arc::clone(&database),
@@ -250,7 +250,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let report = move |reports| leaders.transferred(reports);
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
     tasks.spawn(warren_broker::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
-    tasks.spawn(log::tell(log, events, config.node.name.clone()));
+    tasks.spawn(log::publish(log, events, config.node.name.clone()));
     tokio::select! {
         // A node that has nothing to create proceeds to the orderly shutdown below.
         biased;
@@ -273,13 +273,13 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     ));
     if let Some(file) = config.policy.file.clone() {
         let mut looked = node.policy_file.clone();
-        tasks.until_failure(warren_policy_file::watch(node.clone(), file, config.node.data.clone(), out_of_force));
-        // The first client should find its policies in force. If applying them has to wait for
+        tasks.until_failure(warren_policy_file::watch(node.clone(), file, config.node.data.clone(), policy_problem));
+        // The first client should find its policies in effect. If applying them has to wait for
         // the catalog, clients are let in all the same.
         let _ = tokio::time::timeout(POLICIES, looked.changed()).await;
     }
 
-    tasks.spawn(files::watch(config.clone(), Arc::clone(&client_layer), short_of_files));
+    tasks.spawn(file_limit::watch(config.clone(), Arc::clone(&client_layer), short_of_files));
     tasks.spawn(clients::report_load(Arc::clone(&node)));
     tasks.spawn(clients::report_usage(Arc::clone(&node)));
     tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
@@ -289,7 +289,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let local =
         clients::LocalBroker { clients: Arc::clone(&client_layer), amqp: Arc::clone(&amqp), stop: closing.clone() };
     let connector = warren_links::Connector::of(Arc::new(local));
-    let kept = tokio::spawn(warren_links::supervise(
+    let link_supervisor = tokio::spawn(warren_links::supervise(
         Arc::clone(&node.remote),
         membership.clone(),
         config.cluster.name.clone(),
@@ -327,7 +327,7 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     }
     // Links stop first, while they can still tell both ends which messages arrived.
     links_stop.cancel();
-    if tokio::time::timeout(CLOSE_LINKS, async { tokio::join!(kept, prepared) }).await.is_err() {
+    if tokio::time::timeout(CLOSE_LINKS, async { tokio::join!(link_supervisor, prepared) }).await.is_err() {
         info!("some links did not stop in time");
     }
     closing.cancel();

@@ -1,5 +1,5 @@
 //! Feeds the exchange `amq.rabbitmq.log`. The logger puts its lines into a [`LogTap`]; the node
-//! publishes them from there while anybody reads them.
+//! publishes them from there while it has a reader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use warren_broker::events::Events;
 
-/// The most lines that wait for the node. Further ones are left out.
+/// The maximum number of buffered lines. Further ones are dropped.
 const WAITING: usize = 4096;
-/// How often to check whether anybody reads the log.
+/// How often to check whether the log has a reader.
 const LOOK: Duration = Duration::from_millis(250);
 
 /// The end that the logger puts lines into.
@@ -37,7 +37,7 @@ impl LogTap {
         (Self { to, is_open: Arc::clone(&is_open) }, LogLines { lines, is_open })
     }
 
-    /// Puts a line in, if anybody reads the log. `level` is `info`, `warning` or `error`.
+    /// Adds a line if the log has a reader. `level` is `info`, `warning` or `error`.
     pub fn put(&self, level: &'static str, line: impl FnOnce() -> String) {
         if self.is_open.load(Relaxed) {
             // If there is no room, the line is missing only here; the log itself has it.
@@ -47,7 +47,7 @@ impl LogTap {
 }
 
 /// Publishes the lines to the queues that are bound to the exchange.
-pub(super) async fn tell(mut log: LogLines, events: Arc<Events>, node: String) {
+pub(super) async fn publish(mut log: LogLines, events: Arc<Events>, node: String) {
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

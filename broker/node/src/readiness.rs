@@ -16,7 +16,7 @@ use super::handle::{Node, Stage};
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a node that cannot serve knows about its cluster.
+/// The state of the cluster, as seen by a node that cannot serve.
 #[derive(Clone, Copy, Debug)]
 struct Outage {
     /// Whether this process has never served.

@@ -60,7 +60,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let ended = runtime.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;
         match warren_node::run(config, log, stop).await {
-            Err(error) if error.is_to_be_run_again() => {
+            Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
                 tokio::time::sleep(BREATH).await;
                 Err(CliError::Node(format!("{error}; cannot restart: {}", restart::in_place())))

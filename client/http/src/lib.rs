@@ -48,7 +48,7 @@ pub enum ClientError {
     Unreachable {
         /// The requested URL.
         url: String,
-        /// What went wrong.
+        /// The cause.
         reason: String,
     },
     /// The node refused the request.
@@ -64,7 +64,7 @@ pub enum ClientError {
     Strange {
         /// The requested URL.
         url: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }

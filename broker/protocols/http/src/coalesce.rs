@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The last result and the time at which its computation began. It is kept only while somebody
+/// The last result and the time at which its computation began. It is kept only while a caller
 /// waits for a result.
 #[derive(Debug)]
 pub(crate) struct Coalesced<T> {

@@ -57,7 +57,7 @@ pub(crate) struct Page {
     name: Option<Regex>,
 }
 
-/// What one node contributes to a list whose rows are spread over all nodes.
+/// One node's part of a list whose rows are spread over all nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Part {
     /// The number of its rows.
@@ -123,7 +123,7 @@ impl Listing {
         self.merge([self.part(rows)])
     }
 
-    /// What a node that has these rows contributes to the list.
+    /// The part of the list for a node with these rows.
     pub(crate) fn part(&self, mut rows: Vec<Value>) -> Part {
         let total = rows.len();
         if let Some(page) = &self.page {

@@ -19,7 +19,7 @@ pub(crate) struct Rates(Mutex<History>);
 struct History {
     /// By the name of the object that they belong to.
     by_name: BTreeMap<String, Readings>,
-    /// When values that nobody requests were last removed.
+    /// When expired entries were last removed.
     swept: Option<Instant>,
 }
 

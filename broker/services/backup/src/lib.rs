@@ -4,6 +4,9 @@
 mod error;
 mod restore;
 mod save;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 
 use std::ops::Range;
 use std::pin::Pin;

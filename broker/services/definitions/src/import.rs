@@ -230,7 +230,7 @@ impl Import {
     }
 
     /// Applies a command to the copy of the catalog, and keeps it for the cluster if it changes
-    /// anything. What exists already with other properties stays as it is.
+    /// anything. An existing object with other properties is left unchanged.
     fn stage(&mut self, location: Location, command: Command) {
         let (result, changes) = self.trial.apply(&command);
         match result {

@@ -96,7 +96,7 @@ async fn all_errors_are_reported_and_nothing_is_changed() {
     }
     assert!(complaint.contains("rabbit_password_hashing_bcrypt"), "{complaint}");
     assert!(cluster.catalog().vhost("shop").is_err());
-    // Everything without a mistake can be imported nevertheless.
+    // Every valid entry can be imported nevertheless.
     let plan = Import::prepare(&cluster, text, None).await.unwrap();
     plan.apply(&cluster, "guest").await.unwrap();
     assert!(cluster.catalog().queue_named("shop", "orders").is_ok());

@@ -1,8 +1,8 @@
-//! Whose rights a link has. A link that a user defines may do only what that user may do, at each end
+//! The permissions of links. A link that a user defines may do only what that user may do, at each end
 //! that is this cluster.
 //!
 //! The rule is enforced twice. The link's connections carry the owner's rights, so the broker checks
-//! each operation. And [`Authority::review`] follows the catalog, because a consumer that has started
+//! each operation. And [`review`] follows the catalog, because a consumer that has started
 //! is not checked again.
 
 use warren_amqp::uri::Uri;
@@ -13,33 +13,13 @@ use warren_shard::notify;
 
 use super::plan::{From, LinkPlan, QueuePlan, To};
 
-/// The owners of a link, and what the catalog currently allows them.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Authority {
-    /// The owners of the parameters that define the link. Each of them needs the link's permissions.
-    /// Empty for links from policy files and for those that earlier releases stored.
-    pub(super) owners: Vec<Principal>,
-    /// Why the link must not run.
-    pub(super) refusal: Option<String>,
-    /// Whether the link removes `user-id`, because its owner could forge it at a remote source.
-    pub(super) drops_user_id: bool,
-}
-
-impl Authority {
-    /// The principal as which the link connects to this cluster.
-    #[must_use]
-    pub fn principal(&self) -> &Principal {
-        self.owners.iter().rfind(|owner| owner.user().is_some()).unwrap_or(&Principal::Operator)
-    }
-
-    /// Updates the plan's authority from the catalog. A changed plan restarts its link.
-    pub(super) fn review(plan: &mut LinkPlan, catalog: &State) {
-        let owners = &plan.authority.owners;
-        let refusal = owners.iter().find_map(|owner| check(plan, catalog, owner).err());
-        let brings_in = !plan.source.uris.iter().all(Uri::is_local) && plan.target.uris.iter().any(Uri::is_local);
-        plan.authority.drops_user_id = brings_in && !owners.iter().all(|owner| may_set_user_id(catalog, owner));
-        plan.authority.refusal = refusal.map(|refusal| refusal.to_string());
-    }
+/// Updates the plan's authority from the catalog. A changed plan restarts its link.
+pub(super) fn review(plan: &mut LinkPlan, catalog: &State) {
+    let owners = &plan.authority.owners;
+    let refusal = owners.iter().find_map(|owner| check(plan, catalog, owner).err());
+    let brings_in = !plan.source.uris.iter().all(Uri::is_local) && plan.target.uris.iter().any(Uri::is_local);
+    plan.authority.drops_user_id = brings_in && !owners.iter().all(|owner| may_set_user_id(catalog, owner));
+    plan.authority.refusal = refusal.map(|refusal| refusal.to_string());
 }
 
 /// Whether a link of this owner may publish with the `user-id` of others. An administrator could give

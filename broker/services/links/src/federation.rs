@@ -13,11 +13,12 @@ use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
 use warren_catalog::{self as catalog, Arguments, Pattern, State};
 
-use super::authority::Authority;
 use super::error::PlanError;
 use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, OneOrMany};
-use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
+use super::plan::{
+    AckMode, Authority, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+};
 
 /// The component name of upstreams.
 pub const UPSTREAM: &str = "federation-upstream";
@@ -77,7 +78,7 @@ pub(super) struct Upstream {
     owners: Vec<Principal>,
 }
 
-/// What happens to a link's queue at the upstream when the link is removed.
+/// The fate of a link's queue at the upstream when the link is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum CleanUp {

@@ -34,7 +34,7 @@ struct Published {
     answer: Option<bool>,
 }
 
-/// What to tell the source.
+/// The acknowledgements for the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Settled {
     /// Acknowledge all up to this tag.
@@ -128,7 +128,7 @@ impl Flow {
         }
     }
 
-    /// What to tell the source after the answers so far, up to the first unanswered message.
+    /// The acknowledgements for the source after the answers so far, up to the first unanswered message.
     /// Refused messages are kept, to be retried.
     pub(super) fn settle(&mut self, now: Instant) -> Settled {
         let mut settled = Settled::default();

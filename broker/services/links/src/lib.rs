@@ -39,13 +39,12 @@ mod stream;
 mod supervisor;
 mod target;
 
-pub use authority::Authority;
 pub use connector::{Connector, OwnBroker};
 pub use error::{LinkError, ParameterError, PlanError};
 pub use federation::UPSTREAM;
 pub use link::{Ended, run as run_link};
 pub use parameters::{COMPONENTS, authorize, check, unowned_across_vhosts};
-pub use plan::{From, Kind, LinkKey, LinkPlan, Origin, To};
+pub use plan::{Authority, From, Kind, LinkKey, LinkPlan, Origin, To};
 pub use shovel::COMPONENT as SHOVEL;
 pub use state::{Condition, LinkState, Snapshot};
 pub use supervisor::{Links, supervise};

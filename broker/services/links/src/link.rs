@@ -32,7 +32,7 @@ use super::state::{Condition, LinkState};
 use super::stream::last_offset;
 use super::target::Target;
 
-/// The most messages that a run holds without having acknowledged them, whatever the prefetch.
+/// The maximum number of messages that a run holds without having acknowledged them, whatever the prefetch.
 const WINDOW: usize = 10_000;
 /// A run takes no more messages once those that it holds have this many bytes.
 const BYTES: u64 = 8 << 20;
@@ -56,7 +56,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 const ORDER_RETRIES: u32 = 60;
 const BEFORE_ORDER: Duration = Duration::from_millis(500);
 
-/// Tells whether anybody needs the messages that a link brings.
+/// Reports whether consumers wait for the messages that a link brings.
 pub(super) trait Demand: Send + Sync {
     /// Asked every few hundred milliseconds. `all`: the source is drained, so its messages are
     /// wanted even if no consumer waits for them.

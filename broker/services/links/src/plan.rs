@@ -1,4 +1,4 @@
-//! What a link does. Shovels, federated exchanges, federated queues and links between sites are
+//! The description of a link. Shovels, federated exchanges, federated queues and links between sites are
 //! all described by a [`LinkPlan`], which one mechanism ([`super::link`]) carries out.
 
 use std::fmt;
@@ -6,10 +6,38 @@ use std::time::Duration;
 
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
+use warren_broker::authorization::Principal;
+use warren_policy::Credentials;
 
-use super::authority::Authority;
 use super::headers::Marks;
-use super::sites::FarEnd;
+
+/// The owners of a link, and the result of checking their permissions.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Authority {
+    /// The owners of the parameters that define the link. Each of them needs the link's permissions.
+    /// Empty for links from policy files and for those that earlier releases stored.
+    pub(super) owners: Vec<Principal>,
+    /// Why the link must not run.
+    pub(super) refusal: Option<String>,
+    /// Whether the link removes `user-id`, because its owner could forge it at a remote source.
+    pub(super) drops_user_id: bool,
+}
+
+impl Authority {
+    /// The principal as which the link connects to this cluster.
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        self.owners.iter().rfind(|owner| owner.user().is_some()).unwrap_or(&Principal::Operator)
+    }
+}
+
+/// The site that must answer at the far end of a link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FarEnd {
+    /// Its cluster's name.
+    pub(super) name: String,
+    pub(super) credentials: Option<Credentials>,
+}
 
 /// Identifies a link in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -224,9 +252,9 @@ impl LinkPlan {
 pub struct SourcePlan {
     /// The brokers' URIs, tried in turn.
     pub uris: Vec<Uri>,
-    /// What is consumed.
+    /// The queue or exchange to consume from.
     pub from: From,
-    /// The most unacknowledged messages at a time.
+    /// The maximum number of unacknowledged messages.
     pub prefetch: u16,
     /// `x-…` arguments of the consumer.
     pub consumer: FieldTable,
@@ -238,7 +266,7 @@ pub struct SourcePlan {
     pub site: Option<FarEnd>,
 }
 
-/// What a link consumes.
+/// The source of a link's messages.
 #[derive(Clone, Debug, PartialEq)]
 pub enum From {
     /// A queue.
@@ -280,11 +308,11 @@ pub struct QueuePlan {
 pub struct TargetPlan {
     /// The brokers' URIs, tried in turn.
     pub uris: Vec<Uri>,
-    /// What messages are published to.
+    /// The queue or exchange to publish to.
     pub to: To,
 }
 
-/// What a link publishes to.
+/// The destination of a link's messages.
 #[derive(Clone, Debug, PartialEq)]
 pub enum To {
     /// A queue. If it is deleted, a link that uses confirms declares it again, and no message is

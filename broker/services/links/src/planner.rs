@@ -8,11 +8,10 @@ use warren_broker::owned::Owned;
 use warren_catalog::{Pattern, State};
 use warren_policy::Link;
 
-use super::authority::Authority;
 use super::error::PlanError;
 use super::federation::{self, Here, Upstreams};
-use super::plan::{LinkPlan, Origin};
-use super::{parameters, shovel, sites};
+use super::plan::{Authority, LinkPlan, Origin};
+use super::{authority, parameters, shovel, sites};
 
 /// The plans of all links, compiled again when the catalog changes.
 pub(super) struct Planner {
@@ -50,7 +49,7 @@ impl Planner {
             (self.plans, self.logged) = (found.plans, found.errors);
         }
         // Permissions have no revision, so they are checked at every pass.
-        self.plans.iter_mut().for_each(|plan| Authority::review(plan, catalog));
+        self.plans.iter_mut().for_each(|plan| authority::review(plan, catalog));
         &self.plans
     }
 }

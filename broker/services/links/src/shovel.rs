@@ -8,11 +8,12 @@ use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 
-use super::authority::Authority;
 use super::error::PlanError;
 use super::headers::{Marks, Overrides};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
-use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
+use super::plan::{
+    AckMode, Authority, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+};
 
 /// The component name of shovel parameters.
 pub const COMPONENT: &str = "shovel";

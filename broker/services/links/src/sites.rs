@@ -17,21 +17,14 @@ use warren_catalog::State;
 use warren_policy::{Credentials, Site, Sites};
 use warren_shard::origin;
 
-use super::authority::Authority;
 use super::connector::Connector;
 use super::error::{LinkError, PlanError};
 use super::federation::{self, Here};
 use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
-use super::plan::{AckMode, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To};
-
-/// The site that must answer at the far end of a link.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FarEnd {
-    /// Its cluster's name.
-    name: String,
-    credentials: Option<Credentials>,
-}
+use super::plan::{
+    AckMode, Authority, Extent, FarEnd, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+};
 
 /// The link that copies what another site's exchange of the same name routes.
 pub(super) fn exchange_link(

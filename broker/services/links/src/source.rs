@@ -12,7 +12,7 @@ use super::plan::{AckMode, Extent, Kind, LinkPlan, STREAM_OFFSET};
 
 /// The largest message body that a link accepts, in bytes.
 const MAX_BODY: u64 = 512 << 20;
-/// The most memory reserved for a body before it has arrived.
+/// The maximum memory reserved for a body before it has arrived.
 const AHEAD: u64 = 1 << 20;
 
 /// A message taken from the source.

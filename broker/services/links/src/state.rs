@@ -1,4 +1,4 @@
-//! What a link reports about itself: its state, message counts, rate, lag and last error.
+//! A link's status: its state, message counts, rate, lag and last error.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// Stands for an unknown value.
 const UNKNOWN: u64 = u64::MAX;
 
-/// What a link is doing.
+/// The state of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// Connecting.
@@ -69,7 +69,7 @@ struct Status {
 /// A link's state at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// What the link is doing.
+    /// The link's state.
     pub condition: Condition,
     /// When that last changed.
     pub since: SystemTime,
@@ -119,7 +119,7 @@ impl LinkState {
         let mut status = self.status.lock();
         if status.condition != condition {
             if matches!(condition, Condition::Starting | Condition::Waiting | Condition::Terminated) {
-                // Nothing moves in these states, and nobody calls `measure`.
+                // Nothing moves in these states, and `measure` is not called.
                 status.rate = 0.0;
                 status.measured = (Instant::now(), self.total());
             }

@@ -34,7 +34,7 @@ pub struct Event {
     at: u64,
     /// `node`, `leader`, `alarm`, `policy` or `change`.
     kind: String,
-    /// The user who did it, if somebody did.
+    /// The user who made the change, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<String>,
     /// A description; for a change, its method in words and its path.

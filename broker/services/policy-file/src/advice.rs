@@ -103,7 +103,7 @@ pub fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
     warnings
 }
 
-/// Warns of policies that are never in force, because another one that takes precedence matches all
+/// Warns of policies that are never in effect, because another one that takes precedence matches all
 /// their names.
 fn shadowed(policies: &[Policy]) -> Vec<String> {
     let mut warnings = Vec::new();

@@ -9,11 +9,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::{Method, ShortStr, basic, confirm, queue};
-use warren_amqp_client::{CHANNEL, Client, ClientError, Turn, Uri};
+use warren_amqp_client::{CHANNEL, Client, Turn, Uri};
 use warren_links::Connector;
 use warren_membership::Membership;
 use warren_policy::Prepared;
 
+use super::error::Failure;
 use super::inbox::{Event, Inbox};
 use super::message::{self, Message, Request};
 use super::publisher::{Address, Publisher};
@@ -32,26 +33,15 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// The first and the longest wait before it connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
-/// A run that took so long was well, so the waits begin anew.
+/// A run that lasted this long resets the backoff.
 const WELL: Duration = Duration::from_secs(10);
 /// When a queue moves, the last coordinator has it for a moment. Only failures after that are
 /// worth a warning.
 const USUAL: u32 = 5;
 /// The least time between two warnings about messages.
 const QUIET: Duration = Duration::from_secs(60);
-/// Added to a queue's name: the queue where operators find what nobody decided.
+/// Added to a queue's name: the queue where operators find undecided messages.
 pub(crate) const HELD: &str = ".held";
-
-/// Why a run of a coordinator failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
-    /// The connection to the broker.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// The queue was deleted, or its node is gone.
-    #[error("the consumer was cancelled: the queue was deleted or its node is down")]
-    Cancelled,
-}
 
 /// A queue for prepared messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,7 +142,7 @@ impl<'a> Run<'a> {
         let mut drained_by: Option<Instant> = None;
         loop {
             while let Some(event) = self.inbox.next(&mut self.client)? {
-                // What a stopped coordinator still gets is for the next one.
+                // Messages that a stopped coordinator still receives are left for the next one.
                 if drained_by.is_none() || matches!(event, Event::Answer { .. } | Event::Returned(_)) {
                     self.take(event);
                 }

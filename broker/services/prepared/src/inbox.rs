@@ -4,13 +4,13 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp::{Method, Payload, Properties, basic};
 use warren_amqp_client::Client;
 
-use super::coordinator::Failure;
+use super::error::Failure;
 use super::publisher::Address;
 
-/// The most memory reserved for a body before it has arrived.
+/// The maximum memory reserved for a body before it has arrived.
 const AHEAD: u64 = 1 << 20;
 
-/// What the broker tells a coordinator.
+/// An event from the broker for a coordinator.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A message from the queue.

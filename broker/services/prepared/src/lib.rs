@@ -14,6 +14,7 @@
 //!   `read_progress.rs` tracks how far the queue has been read
 
 mod coordinator;
+mod error;
 mod inbox;
 mod message;
 mod publisher;

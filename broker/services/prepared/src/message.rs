@@ -1,4 +1,4 @@
-//! What applications send to a queue for prepared messages, and what the broker makes of it.
+//! Parses the messages that applications send to a queue for prepared messages, and builds the broker's own.
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
@@ -11,7 +11,7 @@ const PREPARED: &str = "x-prepared";
 const CHECK: &str = "x-check";
 /// Why a message is held for an operator.
 const HELD: &str = "x-held";
-/// Headers that the broker's own copies do not have: those that are set anew, and those by which a
+/// Headers that the broker's own copies do not have: those that are replaced, and those by which a
 /// message, or notices of it, go to further queues.
 const NOT_COPIED: [&str; 7] = [PREPARED, CHECK, HELD, "CC", "BCC", "x-notify", "x-check-after"];
 
@@ -33,7 +33,7 @@ pub(crate) enum Decision {
     Rollback,
 }
 
-/// What a message from an application means.
+/// The request in a message from an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// It is to be kept until it is decided.

@@ -1,4 +1,4 @@
-//! Tells up to which time a queue has been read. A decision may still be in a long queue when its
+//! Tracks up to which time a queue has been read. A decision may still be in a long queue when its
 //! message is due to be asked about, so time counts only as far as the queue has been read.
 
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! What happens to each message of one queue: it waits for a decision, the application is asked,
+//! The life cycle of each message of one queue: it waits for a decision, the application is asked,
 //! and the result is published. Does no I/O and reads no clock.
 //!
 //! A decision lies behind its message in the same queue, so the whole queue is read, whatever
@@ -30,19 +30,19 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Why a message with a `message_id` that another one has is held.
 const AMBIGUOUS: &str = "another prepared message has its message_id";
-/// Why a message is held that nobody has decided.
+/// Why an undecided message is held.
 const UNANSWERED: &str = "it was not decided, and no question about it was answered";
 
 /// How much is held.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// The most messages.
+    /// The maximum number of messages.
     pub(crate) messages: usize,
     /// No more messages are taken once those that are held have this many bytes.
     pub(crate) bytes: usize,
 }
 
-/// What a message is published for.
+/// The purpose of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// To ask about it. This is the number of the question.
@@ -61,7 +61,7 @@ pub(crate) struct Ticket {
     pub(crate) purpose: Purpose,
 }
 
-/// What is to be done next.
+/// The next step.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Publish a message, and tell [`Undecided::answered`] whether it has arrived.
@@ -258,7 +258,7 @@ impl Undecided {
         self.done.pop_front()
     }
 
-    /// What is to be done next, if anything.
+    /// The next step, if anything.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Step> {
         if !self.early.is_empty() && !self.is_unsettled() {
             // All messages have come back: these are for unknown ones.
@@ -284,7 +284,7 @@ impl Undecided {
         self.due.first().is_some_and(|(due, _)| *due <= self.seen).then(|| self.due.pop_first())?.map(|(_, tag)| tag)
     }
 
-    /// What a message is to be published for now. `None`: it is done.
+    /// The purpose of a message's next publish. `None`: it is done.
     fn purpose(&mut self, tag: u64) -> Option<Purpose> {
         let Prepared { checks, end, .. } = self.settings;
         let held = self.held.get_mut(&tag)?;

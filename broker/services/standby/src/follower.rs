@@ -10,8 +10,8 @@ use warren_shard::origin;
 use warren_shard::standby::{Contents, Update};
 
 use crate::error::StandbyError;
-use crate::progress::Comparison;
 use crate::remote::paths;
+use crate::report::Comparison;
 use crate::site::Pair;
 use crate::source::{Copy, Original, PAGE, Request};
 use crate::{POLL_INTERVAL, leftovers};

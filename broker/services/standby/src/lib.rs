@@ -14,6 +14,7 @@ mod leftovers;
 mod ports;
 mod progress;
 mod remote;
+mod report;
 mod site;
 mod source;
 mod switching;
@@ -28,8 +29,8 @@ use warren_service::Cluster;
 pub use error::{HandOverError, StandbyError};
 pub use ports::{Peers, Replicas};
 use progress::Progress;
-pub use progress::Report;
 pub use remote::paths;
+pub use report::Report;
 pub use switching::{StepDown, TakeOver};
 
 /// The pause between two comparisons of queues.

@@ -6,7 +6,7 @@ use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
 use warren_shard::standby::{Contents, Update};
 
-use crate::progress::Report;
+use crate::report::Report;
 
 /// The logs of the queues that this node leads.
 pub trait Replicas: Send + Sync {

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use warren_http_client::model::{Role, SiteName, StandbyLag, StandbyView};
-use warren_replication::types::QueueId;
 use warren_service::globals;
 
 use crate::Standby;
 use crate::error::StandbyError;
 use crate::ports::Peers;
+use crate::report::{Comparison, Report};
 use crate::site::Site;
 
 /// A periodic task of a node.
@@ -21,16 +20,6 @@ pub(crate) enum Task {
     Queues,
     /// Copies definitions, or makes the former active site a standby.
     Site,
-}
-
-/// The result of comparing queues with those of the active site.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Comparison {
-    pub(crate) lag: StandbyLag,
-    /// How many queues were compared.
-    pub(crate) compared: u64,
-    /// The queues that lacked nothing.
-    pub(crate) level: Vec<QueueId>,
 }
 
 /// The progress of this node.
@@ -55,10 +44,6 @@ impl Progress {
         }
     }
 }
-
-/// One node's last comparison, and its current problems.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Report(Comparison, Vec<String>);
 
 /// The combined progress of all nodes.
 pub(crate) struct Overall {

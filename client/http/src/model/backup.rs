@@ -36,7 +36,7 @@ pub struct PlannedQueue {
     pub unreadable: Option<String>,
 }
 
-/// What came of bringing messages back to a queue.
+/// The result of restoring messages to a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     /// How many came back.

@@ -8,7 +8,7 @@ pub const DRILLS: &str = "drills";
 /// `GET /api/drills`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DrillsView {
-    /// The folder of the test cluster; `None` if this cluster is not one, so that nothing can be started.
+    /// The directory of the test cluster; `None` if this cluster is not one, so that nothing can be started.
     pub folder: Option<String>,
     /// The drills that there are.
     pub drills: Vec<DrillRow>,
@@ -21,7 +21,7 @@ pub struct DrillsView {
 pub struct DrillRow {
     /// Its name.
     pub drill: String,
-    /// What happens, in a sentence.
+    /// A one-sentence description.
     pub about: String,
     /// Its steps, in order.
     pub steps: Vec<String>,
@@ -29,14 +29,14 @@ pub struct DrillRow {
     pub cannot: Option<String>,
 }
 
-/// A drill that was started. Its record is a file in `drills` in the cluster's folder.
+/// A drill that was started. Its record is a file in `drills` in the cluster's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillRun {
     /// The name of its file: when it was started, in milliseconds since 1970.
     pub id: u64,
     /// The drill's name.
     pub drill: String,
-    /// What happens, in a sentence.
+    /// A one-sentence description.
     pub about: String,
     /// `running`, `passed`, `failed`, or `ended` if it was not carried out to its end.
     pub state: String,
@@ -50,15 +50,15 @@ pub struct DrillRecord {
     /// Which drill it is.
     #[serde(flatten)]
     pub run: DrillRun,
-    /// What was done and when, in milliseconds since 1970.
+    /// The steps taken, with their times, in milliseconds since 1970.
     pub told: Vec<Mark>,
     /// When its load began, in milliseconds since 1970.
     pub since: u64,
     /// The load over time.
     pub watch: Watch,
-    /// Why it could not go on, if so.
+    /// Why it was aborted, if it was.
     pub error: Option<String>,
-    /// What it found, as `warren drill --json` tells it.
+    /// The findings, as `warren drill --json` prints them.
     pub report: serde_json::Value,
 }
 
@@ -87,6 +87,6 @@ pub struct Moment {
 pub struct Mark {
     /// When, in milliseconds.
     pub at: u64,
-    /// What it was.
+    /// A description.
     pub what: String,
 }

@@ -56,7 +56,7 @@ pub struct ClusterView {
     pub answered_by: String,
     /// The node that leads the catalog, if it is known.
     pub raft_leader: Option<String>,
-    /// Why the node that answers serves nobody, and what to do about it.
+    /// Why the node that answers serves no clients, with advice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
     /// All nodes, by name.
@@ -135,7 +135,7 @@ pub struct Imported {
     pub changes: usize,
     /// Rows that cannot be imported.
     pub mistakes: Vec<Remark>,
-    /// What has another meaning in Warren, or was there already and stays unchanged.
+    /// Notes on entries that have another meaning in Warren, or that exist and stay unchanged.
     pub notes: Vec<Remark>,
 }
 
@@ -173,7 +173,7 @@ pub struct Resources {
     pub memory_used: u64,
     /// Publishers are blocked while more memory is used.
     pub memory_limit: u64,
-    /// Free space on the data folder's disk that the node may use.
+    /// Free space on the data directory's disk that the node may use.
     pub disk_free: u64,
     /// Publishers are blocked while less space is free.
     pub disk_free_limit: u64,
@@ -191,11 +191,11 @@ pub struct PolicyText {
 /// The answer to an accepted policy file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoliciesApplied {
-    /// The revision in force.
+    /// The revision in effect.
     pub revision: u64,
-    /// Policies in force.
+    /// Policies in effect.
     pub policies: usize,
-    /// False if the same policies were in force before.
+    /// False if the same policies were in effect before.
     pub changed: bool,
     /// Warnings about policies that name nodes which the cluster does not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -256,13 +256,13 @@ pub struct MovePrimary {
 /// `GET /api/policies`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoliciesView {
-    /// The revision in force.
+    /// The revision in effect.
     pub revision: u64,
     /// The policies, in the order in which they are tried.
     pub policies: Vec<PolicyRow>,
 }
 
-/// One policy in force.
+/// One policy in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRow {
     /// Its name.
@@ -271,7 +271,7 @@ pub struct PolicyRow {
     pub vhost: String,
     /// A regular expression for the names that it applies to.
     pub pattern: String,
-    /// What it applies to: `queues`, …
+    /// The resources that it applies to: `queues`, …
     pub apply_to: String,
     /// The matching policy with the highest priority wins.
     pub priority: i64,
@@ -436,7 +436,7 @@ pub struct UserRow {
     pub name: String,
     /// `administrator`, `monitoring`, …
     pub tags: Vec<String>,
-    /// What the user may do, by virtual host.
+    /// The user's permissions, by virtual host.
     pub permissions: BTreeMap<String, PermissionsView>,
     /// Which routing keys it may use, by virtual host and topic exchange.
     pub topics: BTreeMap<String, BTreeMap<String, TopicsView>>,

@@ -35,7 +35,7 @@ pub struct QueueRow {
     /// The last takeover by a replica that may have lacked messages, until it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean: Option<UncleanRow>,
-    /// Earlier takeovers of this kind that nobody has acknowledged, oldest first.
+    /// Earlier takeovers of this kind that are not acknowledged, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unclean_before: Vec<UncleanRow>,
     /// The leader's epoch.
@@ -164,7 +164,7 @@ pub struct Count {
     pub rate: f64,
 }
 
-/// What a node reports to the other nodes about the queues that it leads, by queue id:
+/// A node's report to the other nodes on the queues that it leads, by queue id:
 /// `GET /api/local/queues`.
 pub type LocalQueues = BTreeMap<u64, LocalQueue>;
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct ScheduledPage {
     /// The messages.
     pub messages: Vec<ScheduledRow>,
-    /// What to ask for as `after` to get the next page; absent on the last one.
+    /// The value of `after` for the next page; absent on the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }

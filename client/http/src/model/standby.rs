@@ -75,7 +75,7 @@ pub struct StandbyView {
     pub site: SiteName,
     /// The version of its catalog.
     pub version: u32,
-    /// What it does.
+    /// Its role.
     pub role: Role,
     /// How many takeovers it knows of. Of two active sites, the one with fewer gives way.
     pub epoch: u64,
@@ -85,6 +85,6 @@ pub struct StandbyView {
     pub forced: bool,
     /// Of a standby: how far it is behind.
     pub lag: Option<StandbyLag>,
-    /// What does not work now.
+    /// Its current problems.
     pub problems: Vec<String>,
 }

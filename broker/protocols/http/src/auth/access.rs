@@ -22,7 +22,7 @@ use crate::error::{ApiError, refusal};
 use crate::peers;
 use crate::state::Api;
 
-/// Who may use a route.
+/// The access rule of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     /// The required tag; `None` if the route needs no login.
@@ -30,7 +30,7 @@ pub(crate) struct Rule {
     pub(crate) scope: Scope,
 }
 
-/// What a route concerns.
+/// The objects that a route concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The whole cluster: the tag alone decides.

@@ -31,9 +31,8 @@ use crate::state::Api;
 /// The header of the page's requests.
 const PAGE: &str = "x-warren-page";
 
-/// The authentication scheme by which a node passes a session on to others. The page is told the
-/// same where other clients are told to use basic authentication, for which browsers would ask the
-/// user by themselves.
+/// The authentication scheme by which a node passes a session on to others. The page is challenged with
+/// this scheme instead of basic authentication, for which browsers would open their own dialog.
 const SCHEME: &str = "Warren-Session";
 
 /// A session ends after so many seconds without a request, and so many after the login.
@@ -47,7 +46,7 @@ const RENEWED: u64 = 60;
 #[derive(Clone, Debug, Default)]
 struct Cookie(Arc<OnceLock<HeaderValue>>);
 
-/// Who uses the page, and since when.
+/// A login to the management page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
     /// The user's name.
@@ -73,18 +72,18 @@ fn secret(catalog: &State) -> Option<hmac::Key> {
     Some(hmac::Key::new(hmac::HMAC_SHA256, known.as_bytes()))
 }
 
-/// Text that nobody can guess.
+/// Returns an unguessable string.
 fn random() -> Result<String, ApiError> {
-    let octets: [u8; 32] = ring::rand::generate(&SystemRandom::new())
+    let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new())
         .map_err(|_| ApiError::unavailable("the system's random number generator failed"))?
         .expose();
-    Ok(URL_SAFE_NO_PAD.encode(octets))
+    Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 
 /// The cookie's name. Each cluster has its own, since cookies do not tell ports apart.
 fn name(secret: &hmac::Key) -> String {
-    let octets = hmac::sign(secret, b"the cookie's name");
-    octets.as_ref().iter().take(4).fold("warren-".to_owned(), |name, octet| format!("{name}{octet:02x}"))
+    let bytes = hmac::sign(secret, b"the cookie's name");
+    bytes.as_ref().iter().take(4).fold("warren-".to_owned(), |name, byte| format!("{name}{byte:02x}"))
 }
 
 impl Session {

@@ -1,4 +1,4 @@
-//! What tools request about the broker itself, and old checks that they still make.
+//! Information about the broker itself, and legacy checks that tools still use.
 
 use axum::Json;
 use axum::body::Bytes;

@@ -32,7 +32,7 @@ pub(crate) const LOCAL: &str = "/api/local/clients";
 /// How long leaders may take to name their active consumers. Another node may be waiting for this one.
 const LEADERS: Duration = Duration::from_secs(1);
 
-/// What is listed of the clients.
+/// The kind of objects in a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Connections,
@@ -57,13 +57,13 @@ enum Of {
 /// A list of connections, channels or consumers, of which each node has a part. Asking for no more
 /// than is shown keeps it fast with thousands of clients.
 #[derive(Clone, Debug)]
-struct Wanted {
+struct Selection {
     kind: Kind,
     of: Of,
     list: Listing,
 }
 
-impl Wanted {
+impl Selection {
     fn new(kind: Kind, of: Of, list: &Listing) -> Self {
         let mut list = list.clone();
         // The same order at every node.
@@ -72,7 +72,7 @@ impl Wanted {
         Self { kind, of, list }
     }
 
-    /// The path at which other nodes tell their part.
+    /// The path at which other nodes report their part.
     fn path(&self) -> String {
         let kind = match self.kind {
             Kind::Connections => "connections",
@@ -134,11 +134,11 @@ impl Wanted {
 
 /// The part of a list that this node has, as far as the user may see it.
 pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Json<Part>, ApiError> {
-    let wanted = Wanted::read(&Query::parse(uri.query()))?;
+    let wanted = Selection::read(&Query::parse(uri.query()))?;
     Ok(Json(run_here(&api, &user, &wanted).await))
 }
 
-async fn run_here(api: &Api, user: &User, wanted: &Wanted) -> Part {
+async fn run_here(api: &Api, user: &User, wanted: &Selection) -> Part {
     let may_see = |client: &ConnectionInfo| user.is_monitor() || client.user == user.name;
     let reports = api.clients.registry().reports(&|client| may_see(client) && wanted.is_for(client));
     let reports = reports.await;
@@ -156,7 +156,7 @@ async fn run_here(api: &Api, user: &User, wanted: &Wanted) -> Part {
 type Active = BTreeMap<QueueId, Option<u64>>;
 
 /// Asks the leaders which of the wanted consumers are the single active ones.
-async fn active(api: &Api, user: &User, wanted: &Wanted, reports: &[ConnectionReport]) -> Active {
+async fn active(api: &Api, user: &User, wanted: &Selection, reports: &[ConnectionReport]) -> Active {
     if wanted.kind != Kind::Consumers && !matches!(wanted.of, Of::Channel(_)) {
         return Active::new();
     }
@@ -171,27 +171,27 @@ async fn active(api: &Api, user: &User, wanted: &Wanted, reports: &[ConnectionRe
         return active;
     }
     let ids: Vec<QueueId> = active.keys().copied().collect();
-    let told = tokio::time::timeout(LEADERS, reports::ask_led(api, &user.authorization, Some(&ids))).await;
+    let responses = tokio::time::timeout(LEADERS, reports::ask_led(api, &user.authorization, Some(&ids))).await;
     let me = api.cluster.process().node.0;
-    for (queue, led) in told.unwrap_or_default().values().flatten().flatten() {
+    for (queue, led) in responses.unwrap_or_default().values().flatten().flatten() {
         let here = led.sole_consumer.as_ref().filter(|sole| sole.node == me);
         active.entry(QueueId(*queue)).and_modify(|number| *number = here.map(|sole| sole.number));
     }
     active
 }
 
-/// What all nodes tell of a list.
-async fn everywhere(api: &Api, user: &User, wanted: &Wanted) -> Vec<Part> {
-    let told = api.peers.get_all(&user.authorization, &wanted.path(), run_here(api, user, wanted)).await;
-    told.into_values().filter_map(Result::ok).collect()
+/// Collects the parts of a list from all nodes.
+async fn everywhere(api: &Api, user: &User, wanted: &Selection) -> Vec<Part> {
+    let responses = api.peers.get_all(&user.authorization, &wanted.path(), run_here(api, user, wanted)).await;
+    responses.into_values().filter_map(Result::ok).collect()
 }
 
-/// What a list shows of one connection.
+/// The rows that a list has for one connection.
 fn rows(
     api: &Api,
     catalog: &State,
     report: &ConnectionReport,
-    wanted: &Wanted,
+    wanted: &Selection,
     active: &Active,
     now: Instant,
 ) -> Vec<Map<String, Value>> {
@@ -326,13 +326,13 @@ async fn answer(
     vhost: Option<String>,
     list: &Listing,
 ) -> Result<Response, ApiError> {
-    let wanted = Wanted::new(kind, vhost.map_or(Of::All, Of::Vhost), list);
+    let wanted = Selection::new(kind, vhost.map_or(Of::All, Of::Vhost), list);
     wanted.list.merge(everywhere(api, user, &wanted).await)
 }
 
 /// All rows of a list, with all columns.
 async fn all(api: &Api, user: &User, kind: Kind, of: Of) -> Vec<Value> {
-    let wanted = Wanted::new(kind, of, &Listing::default());
+    let wanted = Selection::new(kind, of, &Listing::default());
     everywhere(api, user, &wanted).await.into_iter().flat_map(Part::rows).collect()
 }
 
@@ -442,7 +442,7 @@ pub(crate) async fn connections_of_user(
 
 // Requests that close connections.
 
-/// The query parameter with the reason that clients are told.
+/// The query parameter with the reason that is sent to clients.
 pub(crate) const REASON: &[Field] =
     &[optional("reason", fields::Kind::Text, "the reason sent to the client; the header X-Reason is an alternative")];
 
@@ -469,8 +469,8 @@ async fn close_everywhere(api: &Api, user: &User, (headers, uri): (&HeaderMap, &
     let pairs = [(key, Some(value)), ("reason", reason)].into_iter().filter_map(|(key, value)| Some((key, value?)));
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
     let here = async { close(api, user, &Query::parse(Some(&query))) };
-    let told = api.peers.send_all(&user.authorization, Method::DELETE, &format!("{LOCAL}?{query}"), here).await;
-    told.into_values().filter_map(Result::ok).sum()
+    let responses = api.peers.send_all(&user.authorization, Method::DELETE, &format!("{LOCAL}?{query}"), here).await;
+    responses.into_values().filter_map(Result::ok).sum()
 }
 
 pub(crate) async fn close_connection(

@@ -1,4 +1,4 @@
-//! Which queues and links need somebody's attention. Queues are known from the catalog alone, so that a
+//! Which queues and links need an operator's attention. Queues are known from the catalog alone, so that a
 //! page can ask often.
 
 use axum::Json;
@@ -15,9 +15,9 @@ use crate::state::Api;
 /// How many queues of each kind are named.
 const NAMED: usize = 10;
 
-/// What needs attention.
+/// The queues and links that need attention.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Unwell {
+pub(crate) struct Degraded {
     queues: UnwellQueues,
     /// Shovels and links of federation that cannot connect.
     links: Vec<LinkRow>,
@@ -25,13 +25,13 @@ pub(crate) struct Unwell {
 
 #[derive(Debug, Default, Serialize)]
 struct UnwellQueues {
-    /// Queues that nobody leads: their clients wait.
+    /// Queues without a leader: their clients wait.
     down: Queues,
     /// Queues with fewer copies in sync than their policy asks for: their publishers wait.
     short: Queues,
     /// Other queues of which a copy is not in sync.
     behind: Queues,
-    /// Queues that may lack messages since a takeover that nobody has acknowledged.
+    /// Queues that may lack messages since an unacknowledged takeover.
     unclean: Queues,
 }
 
@@ -58,13 +58,13 @@ impl Queues {
 }
 
 /// `GET /api/unwell`.
-pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Unwell> {
+pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Degraded> {
     let mut links = links::everywhere(&api, &user.authorization, links::is_for_others).await;
     {
         let catalog = api.cluster.catalog();
         links.retain(|link| link.state == Condition::Waiting.word() && user.sees(&catalog, &link.vhost));
     }
-    Json(Unwell { queues: queues(&api, &user), links })
+    Json(Degraded { queues: queues(&api, &user), links })
 }
 
 fn queues(api: &Api, user: &User) -> UnwellQueues {

@@ -1,7 +1,7 @@
 //! Drills from the management page. They are for test clusters on this machine, which `warren cluster
 //! up` has made: a drill kills and freezes their nodes. `warren drill` carries it out, as a process
 //! of its own, because the node that was asked may be the first to go. Its record is a file in the
-//! cluster's folder, so all nodes show the same.
+//! cluster's directory, so all nodes show the same.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -31,14 +31,14 @@ fn failed(what: &str) -> impl Fn(std::io::Error) -> ApiError {
     move |error| ApiError::unavailable(format!("cannot {what}: {error}"))
 }
 
-/// This program, as the command that tells of drills or carries one out.
+/// This program, as the command that lists or runs drills.
 fn command(cluster: &Path) -> Result<Command, ApiError> {
     let mut command = Command::new(std::env::current_exe().map_err(failed("find the program"))?);
     command.arg("drill").arg("--data").arg(cluster).stdin(Stdio::null());
     Ok(command)
 }
 
-/// What can be started on this cluster.
+/// The drills that can run on this cluster.
 async fn catalogue(cluster: &Path) -> Result<Vec<DrillRow>, ApiError> {
     let told = command(cluster)?.args(["--list", "--json"]).output().await.map_err(failed("run the program"))?;
     let unknown = |error| ApiError::unavailable(format!("cannot list the drills: {error}"));
@@ -56,7 +56,7 @@ fn read(file: &Path) -> Option<DrillRecord> {
 /// Whether this process carries out a drill. A number may belong to another process by now.
 fn is_drill(process: u32) -> bool {
     let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    line.split(|octet| *octet == 0).any(|argument| argument == b"drill")
+    line.split(|byte| *byte == 0).any(|argument| argument == b"drill")
 }
 
 /// The drills that were started on this cluster, the latest first.

@@ -81,11 +81,11 @@ fn here(api: &Api) -> Vec<Traffic> {
     rated.collect()
 }
 
-/// What went through each exchange on all nodes, by vhost and name.
+/// The traffic of each exchange on all nodes, by vhost and name.
 async fn traffic(api: &Api, user: &User) -> BTreeMap<(String, String), Traffic> {
-    let told = api.peers.get_all(&user.authorization, LOCAL, async { here(api) }).await;
+    let responses = api.peers.get_all(&user.authorization, LOCAL, async { here(api) }).await;
     let mut sums = BTreeMap::<_, Traffic>::new();
-    for exchange in told.into_values().filter_map(Result::ok).flatten() {
+    for exchange in responses.into_values().filter_map(Result::ok).flatten() {
         sums.entry((exchange.vhost.clone(), exchange.name.clone())).or_default().add(&exchange);
     }
     sums

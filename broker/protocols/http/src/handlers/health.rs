@@ -205,7 +205,7 @@ pub(crate) async fn old_of(Shared(api): Shared<Api>, Path(name): Path<String>) -
     Ok(if node.alive { alarms_of(std::slice::from_ref(node)) } else { failed("the node is down", json!({})) })
 }
 
-/// Whether the others can go on without this node: they have a majority, and all of each queue.
+/// Whether the other nodes can continue without this node: they have a majority, and all of each queue.
 pub(crate) async fn critical(user: User, Shared(api): Shared<Api>) -> Response {
     let nodes = api.cluster.nodes();
     if nodes.len() == 1 {

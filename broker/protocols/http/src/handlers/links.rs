@@ -74,9 +74,9 @@ fn ends(plan: &LinkPlan) -> BTreeMap<String, String> {
     let mut ends = BTreeMap::new();
     let mut tell = |key: &str, value: &str| ends.insert(key.to_owned(), value.to_owned());
     // URIs are written without their passwords.
-    let shown = |uris: &[Uri]| uris.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    tell("src_uri", &shown(&plan.source.uris));
-    tell("dest_uri", &shown(&plan.target.uris));
+    let joined = |uris: &[Uri]| uris.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    tell("src_uri", &joined(&plan.source.uris));
+    tell("dest_uri", &joined(&plan.target.uris));
     match &plan.source.from {
         From::Queue(queue) => drop(tell("src_queue", &queue.name)),
         From::Exchange { name, key } => {
@@ -99,27 +99,27 @@ fn ends(plan: &LinkPlan) -> BTreeMap<String, String> {
 }
 
 /// A link with Warren's own fields and RabbitMQ's.
-fn shown(row: &LinkRow) -> Value {
+fn to_json(row: &LinkRow) -> Value {
     // Text and numbers can always be written as JSON.
-    let mut shown = serde_json::to_value(row).unwrap_or_default();
+    let mut json = serde_json::to_value(row).unwrap_or_default();
     let end = |key: &str| row.ends.get(key).map_or(Value::Null, |text| text.as_str().into());
-    shown["timestamp"] = date(row.since).into();
+    json["timestamp"] = date(row.since).into();
     if row.kind == Kind::Shovel.name() {
-        shown["src_protocol"] = "amqp091".into();
-        shown["dest_protocol"] = "amqp091".into();
-        return shown;
+        json["src_protocol"] = "amqp091".into();
+        json["dest_protocol"] = "amqp091".into();
+        return json;
     }
     let what = if row.kind == Kind::ExchangeFederation.name() { "exchange" } else { "queue" };
-    shown["type"] = what.into();
-    shown[what] = row.name.as_str().into();
-    shown[format!("upstream_{what}")] = end(&format!("src_{what}"));
-    shown["uri"] = end("src_uri");
-    shown["status"] = rabbitmq_status(&row.state).into();
+    json["type"] = what.into();
+    json[what] = row.name.as_str().into();
+    json[format!("upstream_{what}")] = end(&format!("src_{what}"));
+    json["uri"] = end("src_uri");
+    json["status"] = rabbitmq_status(&row.state).into();
     if let Some(error) = &row.last_error {
-        shown["error"] = error.as_str().into();
+        json["error"] = error.as_str().into();
     }
-    shown["id"] = id_of(row).into();
-    shown
+    json["id"] = id_of(row).into();
+    json
 }
 
 /// Maps the state of a federation link to RabbitMQ's fewer states.
@@ -150,7 +150,7 @@ async fn some(
     let catalog = api.cluster.catalog();
     let seen =
         rows.iter().filter(|row| vhost.is_none_or(|vhost| vhost == row.vhost) && user.sees(&catalog, &row.vhost));
-    Ok(seen.map(shown).collect())
+    Ok(seen.map(to_json).collect())
 }
 
 fn is_shovel(kind: &str) -> bool {
@@ -231,8 +231,8 @@ pub(crate) async fn federation_down_of_vhost(
 }
 
 pub(crate) async fn everywhere(api: &Api, authorization: &str, wanted: impl Fn(&str) -> bool) -> Vec<LinkRow> {
-    let told: Responses<Vec<LinkRow>> = api.peers.get_all(authorization, LOCAL, async { run_here(api) }).await;
-    let mut rows: Vec<LinkRow> = told.into_values().filter_map(Result::ok).flatten().collect();
+    let responses: Responses<Vec<LinkRow>> = api.peers.get_all(authorization, LOCAL, async { run_here(api) }).await;
+    let mut rows: Vec<LinkRow> = responses.into_values().filter_map(Result::ok).flatten().collect();
     rows.retain(|row| wanted(&row.kind));
     rows.sort_by(|a, b| (&a.vhost, &a.name, &a.upstream).cmp(&(&b.vhost, &b.name, &b.upstream)));
     rows
@@ -256,7 +256,7 @@ pub(crate) async fn delete_shovel(
     parameters::clear(user, api, Path((SHOVEL.to_owned(), vhost, name))).await
 }
 
-/// Restarts a link if it runs on this node: it connects anew.
+/// Restarts a link if it runs on this node: it reconnects.
 pub(crate) async fn restart_here(Shared(api): Shared<Api>, uri: axum::http::Uri) -> Json<bool> {
     let query = Query::parse(uri.query());
     let text = |name: &str| query.raw(name).unwrap_or_default().to_owned();
@@ -271,8 +271,8 @@ async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, Ap
     let pairs = [("kind", key.kind.name()), ("vhost", &key.vhost), ("name", &key.name), ("upstream", &key.upstream)];
     let path = form_urlencoded::Serializer::new(format!("{LOCAL}?")).extend_pairs(pairs).finish();
     let here = async { api.links.restart(key) };
-    let told = api.peers.send_all(&user.authorization, Method::DELETE, &path, here).await;
-    match told.into_values().any(|restarted| restarted == Ok(true)) {
+    let responses = api.peers.send_all(&user.authorization, Method::DELETE, &path, here).await;
+    match responses.into_values().any(|restarted| restarted == Ok(true)) {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::missing(format!("the {key} is not running on any node"))),
     }
@@ -286,7 +286,7 @@ pub(crate) async fn restart_shovel(
     restart(&api, &user, &LinkKey { kind: Kind::Shovel, vhost, name, upstream: String::new() }).await
 }
 
-/// The link's `id` says all about it, so its node does not matter.
+/// The link's `id` identifies it, so its node does not matter.
 pub(crate) async fn restart_federation(
     user: User,
     Shared(api): Shared<Api>,
@@ -323,7 +323,7 @@ mod tests {
                 "state": condition.word(), "why": "", "since": 0, "moved": 0, "bytes": 0, "rate": 0.0,
                 "unconfirmed": 0, "refused": 0, "failures": 1,
             }))?;
-            assert_eq!(is_down(&shown(&row)), expected, "{condition:?}");
+            assert_eq!(is_down(&to_json(&row)), expected, "{condition:?}");
         }
         Ok(())
     }

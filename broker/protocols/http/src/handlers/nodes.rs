@@ -63,12 +63,12 @@ fn auth_mechanisms() -> Value {
 }
 
 async fn rows(api: &Api, user: &User) -> Vec<Value> {
-    let told = overview::everywhere(api, user, None).await;
-    view(api).nodes.iter().map(|node| row(node, &told)).collect()
+    let responses = overview::everywhere(api, user, None).await;
+    view(api).nodes.iter().map(|node| row(node, &responses)).collect()
 }
 
 /// A node with Warren's own fields and RabbitMQ's.
-fn row(node: &NodeRow, told: &Reports) -> Value {
+fn row(node: &NodeRow, responses: &Reports) -> Value {
     // Text and numbers can always be written as JSON.
     let mut row = serde_json::to_value(node).unwrap_or_default();
     let alarmed = |alarm: &str| node.alarms.iter().any(|known| known.split(':').next() == Some(alarm));
@@ -76,7 +76,7 @@ fn row(node: &NodeRow, told: &Reports) -> Value {
         "type": "disc", "running": node.alive, "being_drained": node.drained, "partitions": [], "cluster_links": [],
         "mem_alarm": alarmed("memory"), "disk_free_alarm": alarmed("disk"), "rates_mode": "basic",
     });
-    if let Some(Ok(report)) = told.get(&node.name).filter(|_| node.alive) {
+    if let Some(Ok(report)) = responses.get(&node.name).filter(|_| node.alive) {
         let resources = &report.resources;
         extend(
             &mut more,
@@ -134,9 +134,9 @@ pub(crate) async fn list(
     user.require(Tag::Monitoring)?;
     let mut rows = rows(&api, &user).await;
     if Query::parse(uri.query()).flag("links") {
-        let told = api.peers.get_all(&user.authorization, connectivity::LOCAL, connectivity::here(&api)).await;
+        let responses = api.peers.get_all(&user.authorization, connectivity::LOCAL, connectivity::here(&api)).await;
         let catalog = api.cluster.catalog();
-        for (node, ways) in told.into_iter().filter_map(|(node, ways)| Some((node, ways.ok()?))) {
+        for (node, ways) in responses.into_iter().filter_map(|(node, ways)| Some((node, ways.ok()?))) {
             let name = node_name(&catalog, node);
             let row = rows.iter_mut().find(|row| row["name"] == name.as_str());
             // Text and numbers can always be written as JSON.
@@ -150,9 +150,9 @@ pub(crate) async fn list(
 async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> Result<Value, ApiError> {
     let node = view(api).nodes.into_iter().find(|node| node.name == name);
     let node = node.ok_or_else(|| ApiError::missing(format!("no node '{name}' in the cluster")))?;
-    let told = overview::everywhere(api, user, span).await;
-    let mut row = row(&node, &told);
-    if let Some(Ok(report)) = told.get(name).filter(|_| span.is_some()) {
+    let responses = overview::everywhere(api, user, span).await;
+    let mut row = row(&node, &responses);
+    if let Some(Ok(report)) = responses.get(name).filter(|_| span.is_some()) {
         for name in node_metrics::GAUGES.into_iter().chain(["connection_created", "io_sync_count"]) {
             history::add_details(&mut row[format!("{name}_details")], &report.samples, node_metrics::index_of(name));
         }

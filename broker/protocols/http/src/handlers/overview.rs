@@ -44,11 +44,11 @@ pub(crate) struct NodeReport {
     pub(crate) resources: Resources,
     /// Open connections, channels and consumers.
     pub(crate) open: [u64; 3],
-    /// What it measures of itself.
+    /// Its metrics.
     pub(crate) figures: NodeMetrics,
     /// Where it listens: protocol, address, port.
     pub(crate) listeners: Vec<(String, String, u16)>,
-    /// Samples of its figures, if they were requested.
+    /// Samples of its metrics, if they were requested.
     pub(crate) samples: Samples,
     /// The same of processes that have ended, as it remembers them.
     pub(crate) ended: Vec<(Process, Samples)>,
@@ -90,9 +90,9 @@ pub(crate) async fn everywhere(api: &Api, user: &User, span: Option<Span>) -> Re
         Some(Span { age, incr }) => format!("{LOCAL}?samples_age={age}&samples_incr={incr}"),
         None => LOCAL.to_owned(),
     };
-    let told = api.peers.get_all(&user.authorization, &path, here(api, span)).await;
+    let responses = api.peers.get_all(&user.authorization, &path, here(api, span)).await;
     let catalog = api.cluster.catalog();
-    told.into_iter().map(|(node, told)| (node_name(&catalog, node), told)).collect()
+    responses.into_iter().map(|(node, responses)| (node_name(&catalog, node), responses)).collect()
 }
 
 /// The version of RabbitMQ that the node presents to tools.
@@ -124,9 +124,9 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
     let spans = (spans::parse(&query, "lengths")?, spans::parse(&query, "msg_rates")?);
     // Nodes keep samples for the whole cluster only.
     let (lengths_span, rates_span) = if user.is_monitor() { spans } else { (None, None) };
-    let told = everywhere(&api, &user, lengths_span.or(rates_span)).await;
+    let responses = everywhere(&api, &user, lengths_span.or(rates_span)).await;
     let (mut sum, mut open) = (NodeMetrics::default(), [0; 3]);
-    for report in told.values().flatten() {
+    for report in responses.values().flatten() {
         sum.add(&report.figures);
         open.iter_mut().zip(report.open).for_each(|(sum, count)| *sum += count);
     }
@@ -141,7 +141,7 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
         open = [connections, channels, seen.consumers];
     }
     if let Some(span) = lengths_span {
-        let samples = sampled(&told, span);
+        let samples = sampled(&responses, span);
         history::add_details(&mut queue_totals["messages_ready_details"], &samples, 0);
         history::add_details(&mut queue_totals["messages_unacknowledged_details"], &samples, 1);
         let whole = samples.iter().map(|(at, counts)| (*at, vec![counts.iter().take(2).sum()])).collect();
@@ -151,7 +151,7 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
         // A report has the samples of one span.
         let samples = match lengths_span {
             Some(other) if other != span => sampled(&everywhere(&api, &user, rates_span).await, span),
-            _ => sampled(&told, span),
+            _ => sampled(&responses, span),
         };
         for name in node_metrics::messages() {
             history::add_details(&mut message_stats[format!("{name}_details")], &samples, node_metrics::index_of(name));
@@ -178,14 +178,14 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
         "queue_totals": queue_totals,
         "object_totals": {"connections": connections, "channels": channels, "consumers": consumers, "exchanges": exchanges, "queues": queues},
     });
-    let silent: Vec<Value> = told
+    let silent: Vec<Value> = responses
         .iter()
-        .filter_map(|(node, told)| Some(json!({"node": node, "reason": told.as_ref().err()?.to_string()})))
+        .filter_map(|(node, responses)| Some(json!({"node": node, "reason": responses.as_ref().err()?.to_string()})))
         .collect();
     overview["unanswered"] = silent.into();
     if user.is_monitor() {
         overview["node"] = api.cluster.name().into();
-        let listeners = told.iter().filter_map(|(node, told)| Some((node, told.as_ref().ok()?)));
+        let listeners = responses.iter().filter_map(|(node, responses)| Some((node, responses.as_ref().ok()?)));
         let (mut shown, mut contexts) = (Vec::new(), Vec::new());
         for (node, report) in listeners {
             for (protocol, address, port) in &report.listeners {
@@ -207,12 +207,12 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
     Ok(list.one(overview))
 }
 
-/// The figures of the whole cluster over time. Processes that have ended are remembered by the others.
-fn sampled(told: &Reports, span: Span) -> Samples {
-    let live = || told.values().flatten().map(|report| &report.samples);
+/// The metrics of the whole cluster over time. Processes that have ended are remembered by the others.
+fn sampled(responses: &Reports, span: Span) -> Samples {
+    let live = || responses.values().flatten().map(|report| &report.samples);
     let until = history::complete_until(live(), span.incr);
     let mut ended: BTreeMap<Process, &Samples> = BTreeMap::new();
-    for (process, samples) in told.values().flatten().flat_map(|report| &report.ended) {
+    for (process, samples) in responses.values().flatten().flat_map(|report| &report.ended) {
         let known = ended.entry(*process).or_insert(samples);
         if known.len() < samples.len() {
             *known = samples;

@@ -103,7 +103,7 @@ async fn set(
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 
-/// What would change with the policy in the body; without a body, if the policy were removed.
+/// The changes that the policy in the body would make; without a body, those of its removal.
 pub(crate) async fn diff(
     user: User,
     Shared(api): Shared<Api>,

@@ -1,4 +1,4 @@
-//! Policies as a whole: the set in force, why a queue has its plan, and a new set from a file.
+//! Policies as a whole: the set in effect, why a queue has its plan, and a new set from a file.
 
 use std::path::Path as FilePath;
 
@@ -86,7 +86,7 @@ pub(crate) async fn is_primary(
     Ok(Json(health::view(&api)))
 }
 
-/// What a policy file would change if it were applied.
+/// The changes that a policy file would make.
 pub(crate) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<PolicyDiff>, ApiError> {
     let PolicyText { file, text } = parse_json(&body)?;
     let wanted = parse(&file, text)?;

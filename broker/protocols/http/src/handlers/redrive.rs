@@ -22,7 +22,7 @@ pub(crate) const REDRIVE: &[Field] = &[
 ];
 
 /// A request takes no more messages after this time, so that its client gets an answer.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How much longer the messages under way may take. A publish without an answer fails before.
 const REST: Duration = Duration::from_secs(35);
 
@@ -39,7 +39,7 @@ pub(crate) async fn redrive(
     };
     let from = queue(&api, &user, &vhost, &name)?;
     let to = body.text("to").map(str::to_owned);
-    let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: PATIENCE };
+    let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: TIMEOUT };
     redrive.check(&*api.cluster).map_err(|error| match error {
         RedriveError::Refused(error) => refused(error),
         RedriveError::Blocked(blocked) => blocked.into(),
@@ -60,7 +60,7 @@ pub(crate) async fn redrive(
             "timed out waiting for a queue, which may have no leader; the remaining messages were not moved",
         )
     };
-    let done = tokio::time::timeout(PATIENCE + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
+    let done = tokio::time::timeout(TIMEOUT + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
     let Redriven { moved, left, more } = done?;
     Ok(Json(RedriveRow { moved, left, more }))
 }

@@ -1,4 +1,4 @@
-//! What waits in delayed-message exchanges: lists it, and cancels or moves single messages. These are
+//! Lists, cancels and reschedules the messages in delayed-message exchanges. These are
 //! found by their `message-id`. Changes go the way of a client's publish (`warren_shard::order`).
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::handlers::messages;
 use crate::request::{Query, parse_json};
 use crate::state::Api;
 
-/// The path at which the leader of a waiting room lists its messages.
+/// The path at which the leader of a delay queue lists its messages.
 pub(crate) const LOCAL: &str = "/api/local/scheduled";
 
 /// Fields of the query for a page.
@@ -45,7 +45,7 @@ const MOST: usize = 1_000;
 type Named = Path<(String, String)>;
 type Single = Path<(String, String, String)>;
 
-/// Finds the waiting room of an exchange and its leader's node, for a user who may read from it.
+/// Finds the delay queue of an exchange and its leader's node, for a user who may read from it.
 fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> Result<(QueueId, Option<NodeId>), ApiError> {
     let catalog = api.cluster.catalog();
     let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
@@ -87,7 +87,7 @@ impl Page {
 }
 
 async fn here(api: &Api, room: QueueId, page: &Page) -> Option<ScheduledPage> {
-    // One more tells whether there is another page.
+    // An extra message shows whether there is another page.
     let mut found = api.queues.scheduled(room, page.after, page.count + 1).await?;
     let more = found.len() > page.count;
     found.truncate(page.count);
@@ -105,7 +105,7 @@ fn row(message: ScheduledMessage) -> ScheduledRow {
     }
 }
 
-/// This node's answer to another one; `null` unless it leads the waiting room.
+/// This node's answer to another one; `null` unless it leads the delay queue.
 pub(crate) async fn local(
     user: User,
     Shared(api): Shared<Api>,
@@ -133,8 +133,8 @@ pub(crate) async fn list(
     let fields = [("vhost", &vhost), ("exchange", &exchange), ("count", &count), ("after", &after)];
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
     let paths = BTreeMap::from([(leader, format!("{LOCAL}?{query}"))]);
-    let told = api.peers.get_each(&user.authorization, paths, here(&api, room, &page)).await;
-    match told.into_values().next() {
+    let responses = api.peers.get_each(&user.authorization, paths, here(&api, room, &page)).await;
+    match responses.into_values().next() {
         Some(Ok(Some(page))) => Ok(Json(page)),
         Some(Ok(None)) => Err(silent("the leader of its delay queue is changing; try again")),
         Some(Err(why)) => Err(silent(&format!("its leader {why}"))),
@@ -162,7 +162,7 @@ pub(crate) async fn reschedule(
         Rescheduling { delay: None, at: Some(at) } => at.saturating_sub(u64::try_from(now).unwrap_or(u64::MAX)),
         _ => return Err(ApiError::bad_request("expected either `delay` or `at`, in milliseconds")),
     };
-    // What is due at once still goes the same way.
+    // A message that is due immediately takes the same path.
     let pause = u32::try_from(pause.max(1)).map_err(|_| {
         ApiError::bad_request(format!(
             "the new time is more than {} days away, which is the maximum delay",

@@ -18,7 +18,7 @@ use crate::state::Api;
 /// All other sites, with links and waiting messages in both directions.
 pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView> {
     let links = links::everywhere(&api, &user.authorization, is_of_site).await;
-    let told = queues::reports::ask_led(&api, &user.authorization, None).await;
+    let responses = queues::reports::ask_led(&api, &user.authorization, None).await;
     let here = api.cluster.configured_name().to_owned();
     let catalog = api.cluster.catalog();
     let mut sites: Vec<SiteRow> = Vec::new();
@@ -38,7 +38,7 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
         }
     }
     let seen = catalog.queues().filter(|(_, queue)| user.sees(&catalog, &queue.vhost));
-    let queues: Vec<QueueRow> = seen.map(|(id, queue)| queues::row(&catalog, id, queue, &told)).collect();
+    let queues: Vec<QueueRow> = seen.map(|(id, queue)| queues::row(&catalog, id, queue, &responses)).collect();
     // A site that no policy names any more may still have messages reserved for it.
     for (queue, share) in queues.iter().flat_map(|queue| queue.sites.iter().map(move |share| (queue, share))) {
         if !sites.iter().any(|row| row.site == share.site && row.vhost == queue.vhost) {
@@ -61,7 +61,7 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
             .filter(|(_, queue)| queue.vhost == row.vhost && sites::site_of(queue) == Some(row.site.as_str()));
         row.outbound = for_them
             .map(|(id, queue)| {
-                let queue = queues::row(&catalog, id, queue, &told);
+                let queue = queues::row(&catalog, id, queue, &responses);
                 Outbound {
                     scope: "exchange".to_owned(),
                     lag: queue.ready + queue.unacked,

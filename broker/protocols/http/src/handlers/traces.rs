@@ -35,7 +35,7 @@ pub(crate) struct Row {
     connection: Option<(NodeId, u64)>,
 }
 
-/// What this node recorded about a message in a virtual host.
+/// This node's trace events for a message in a virtual host.
 pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<Row>> {
     let query = Query::parse(uri.query());
     let (vhost, id) = (query.text("vhost").unwrap_or_default(), query.text("id").unwrap_or_default());
@@ -118,12 +118,12 @@ pub(crate) async fn of_message(
 ) -> Result<Json<Value>, ApiError> {
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs([("vhost", &vhost), ("id", &id)]).finish();
     let here = async { noted(&api, &vhost, &id) };
-    let told = api.peers.get_all(&user.authorization, &format!("{LOCAL}?{query}"), here).await;
+    let responses = api.peers.get_all(&user.authorization, &format!("{LOCAL}?{query}"), here).await;
     let mut rows = Vec::new();
     let mut silent = Vec::new();
-    for (node, told) in told {
-        match told {
-            Ok(told) => rows.extend(told),
+    for (node, responses) in responses {
+        match responses {
+            Ok(responses) => rows.extend(responses),
             Err(why) => {
                 let catalog = api.cluster.catalog();
                 let name = catalog.node(node).map_or("", |node| node.name.as_str());
@@ -162,8 +162,9 @@ async fn names_of(api: &Api, user: &User, rows: &[Row]) -> BTreeMap<(NodeId, u64
         format!("{NAMES}?numbers={}", numbers.join(","))
     };
     let paths = numbers.into_iter().map(|(node, numbers)| (node, path(numbers))).collect();
-    let told = api.peers.get_each(&user.authorization, paths, async { named(api, user, mine.into_iter()) }).await;
-    let all =
-        told.into_iter().flat_map(|(node, told)| told.unwrap_or_default().into_iter().map(move |name| (node, name)));
+    let responses = api.peers.get_each(&user.authorization, paths, async { named(api, user, mine.into_iter()) }).await;
+    let all = responses
+        .into_iter()
+        .flat_map(|(node, responses)| responses.unwrap_or_default().into_iter().map(move |name| (node, name)));
     all.map(|(node, (number, name, user))| ((node, number), (name, user))).collect()
 }

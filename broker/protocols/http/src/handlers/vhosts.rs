@@ -86,7 +86,7 @@ pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> Res
     if metadata != before {
         api.cluster.propose(&user.name, metadata.keep(name)).await?;
     }
-    // An access token says itself what its user may do.
+    // An access token carries its own permissions.
     if is_new && user.is_internal() {
         let permissions = Permissions::all();
         let (maker, vhost) = (user.name.clone(), name.to_owned());

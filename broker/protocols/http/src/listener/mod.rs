@@ -48,14 +48,14 @@ pub struct Encryption {
     pub admits_plain: bool,
 }
 
-/// Who has connected, and how.
+/// The peer of a connection, and its encryption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
     /// The client's address. Behind a trusted proxy it is the address that the proxy reports.
     pub(crate) address: SocketAddr,
     /// Whether others can read the connection, and the node answers only those who encrypt.
     pub(crate) is_exposed: bool,
-    /// Whether nobody else can read the connection.
+    /// Whether the connection is encrypted.
     pub(crate) is_encrypted: bool,
     /// Whether this is another node, which has shown that it belongs to the cluster.
     pub(crate) is_node: bool,
@@ -149,7 +149,7 @@ impl Connected<IncomingStream<'_, Bounded>> for Caller {
 /// are limited.
 pub(crate) async fn admit(ConnectInfo(caller): ConnectInfo<Caller>, mut request: Request, next: Next) -> Response {
     if caller.is_encrypted {
-        // As a proxy says it that encrypts for this node.
+        // The same header that a TLS-terminating proxy would set.
         request.headers_mut().insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
     }
     let path = request.uri().path();

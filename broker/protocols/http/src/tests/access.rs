@@ -4,7 +4,7 @@ use super::*;
 
 /// The log names users who change something or are refused. Names cannot forge lines in it.
 #[tokio::test]
-async fn changes_and_refusals_are_logged_with_who_it_was() {
+async fn changes_and_refusals_are_audited() {
     #[derive(Clone, Default)]
     struct Log(Arc<parking_lot::Mutex<Vec<u8>>>);
     impl std::io::Write for Log {
@@ -37,8 +37,8 @@ async fn changes_and_refusals_are_logged_with_who_it_was() {
     let text = String::from_utf8(log.0.lock().clone()).unwrap();
     let lines: Vec<&str> = text.lines().filter(|line| line.contains("client=127.0.0.1")).collect();
     let audit = |line: &str, act: &str| {
-        let (at, told) = line.split_once(" audit: ").unwrap_or_default();
-        assert!(at.ends_with("INFO") && told == act, "{line} instead of {act}");
+        let (at, response) = line.split_once(" audit: ").unwrap_or_default();
+        assert!(at.ends_with("INFO") && response == act, "{line} instead of {act}");
     };
     assert_eq!(lines.len(), 6, "{text}");
     audit(lines[0], r#"PUT /api/vhosts/new%0Aone user="boss" client=127.0.0.1 outcome="done" status=201"#);
@@ -51,7 +51,7 @@ async fn changes_and_refusals_are_logged_with_who_it_was() {
 }
 
 #[tokio::test]
-async fn looking_takes_a_tag_and_changing_takes_an_administrator() {
+async fn reads_need_a_tag_and_changes_need_an_administrator() {
     let served = Served::new().await;
     assert_eq!(status_of(served.get("stranger", "/api/nodes").await), 401);
     assert_eq!(status_of(served.get("nobody", "/api/nodes").await), 401);
@@ -69,8 +69,8 @@ async fn looking_takes_a_tag_and_changing_takes_an_administrator() {
     let error = served.ask("boss", unknown).await.unwrap_err();
     assert_eq!(error.to_string(), "unknown limit 'max-queues', expected max-connections or max-channels");
     let vhosts = json!([{"name": "/", "limits": {}}, {"name": "new/one", "limits": {"max-queues": 5}}]);
-    let told = served.get("boss", "/api/vhosts").await.unwrap();
-    assert_eq!(json!([only(&told[0], &vhosts[0]), only(&told[1], &vhosts[1])]), vhosts);
+    let response = served.get("boss", "/api/vhosts").await.unwrap();
+    assert_eq!(json!([only(&response[0], &vhosts[0]), only(&response[1], &vhosts[1])]), vhosts);
     assert_eq!(status_of(served.get("boss", "/api/nothing").await), 404);
     assert_eq!(status_of(served.ask("boss", |client| client.put::<()>("/api/queues", &())).await), 405);
 }
@@ -86,7 +86,7 @@ async fn internal_routes_are_refused_at_the_http_address() {
 }
 
 #[tokio::test]
-async fn the_page_is_served_and_other_paths_are_still_nowhere() {
+async fn the_page_is_served_and_unknown_paths_are_not_found() {
     let served = Served::new().await;
     let (page, text) = send(&served, "GET", "/", &[], "").await;
     assert!(text.starts_with("<!doctype html>"));
@@ -135,7 +135,7 @@ async fn the_page_has_sessions_and_others_basic_authentication() {
     // A session may do what its user may.
     let (refused, _) = send(&served, "DELETE", "/api/users/nobody", &[page, cookie], "").await;
     assert_eq!(refused.status, 401);
-    // What signs sessions is not among the parameters that people see.
+    // The session key is not among the visible parameters.
     let parameters = served.get("boss", "/api/parameters").await.unwrap();
     let definitions = served.get("boss", "/api/definitions").await.unwrap();
     assert!(!format!("{parameters}{definitions}").contains("session"));
@@ -146,11 +146,11 @@ async fn the_page_has_sessions_and_others_basic_authentication() {
     assert_eq!(after.status, 401);
 }
 
-/// Who asks for a node's answer over TLS gets it on the same port.
+/// The same port serves TLS and plain connections.
 #[tokio::test]
 async fn the_api_is_encrypted_for_those_who_want_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
+    let directory = tempfile::tempdir().unwrap();
+    let (certificate, key) = (directory.path().join("certificate"), directory.path().join("key"));
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
@@ -167,8 +167,8 @@ async fn the_api_is_encrypted_for_those_who_want_it() {
         tokio::task::spawn_blocking(move || Client::new(target).get::<Value>("/api/whoami", &[]))
     };
     assert_eq!(ask(Some(certificate)).await.unwrap().unwrap()["name"], "watcher");
-    let stranger = ask(None).await.unwrap().unwrap_err().to_string();
-    assert!(stranger.starts_with("no response from https://localhost"), "{stranger}");
+    let untrusted = ask(None).await.unwrap().unwrap_err().to_string();
+    assert!(untrusted.starts_with("no response from https://localhost"), "{untrusted}");
     assert_eq!(served.get("watcher", "/api/whoami").await.unwrap()["name"], "watcher", "this machine may do without");
 }
 
@@ -208,8 +208,8 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
     use tower::ServiceExt;
 
     let served = Served::new().await;
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
     std::fs::write(&secret, "a secret ".repeat(9)).unwrap();
     for trust in [Trust::everybody(), Trust::read(&secret, false).unwrap()] {
         let api = Server::new(services(&served.cluster), settings(), trust.clone());
@@ -234,7 +234,7 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
 }
 
 #[tokio::test]
-async fn who_guesses_passwords_has_to_wait() {
+async fn failed_logins_are_throttled() {
     let served = Served::new().await;
     let login = |password: String| {
         let target = Target {
@@ -251,6 +251,6 @@ async fn who_guesses_passwords_has_to_wait() {
     let error = login("one more".to_owned()).await.unwrap().unwrap_err();
     assert_eq!(error.status(), Some(429));
     assert!(error.to_string().starts_with("too many failed logins from this address"), "{error}");
-    // Others at this address go on.
+    // Other users at this address are unaffected.
     served.get("watcher", "/api/whoami").await.unwrap();
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn health_says_whether_the_node_serves_and_why_not() {
+async fn health_reports_why_the_node_does_not_serve() {
     let served = Served::new().await;
     assert_eq!(
         served.get("", "/health").await.unwrap(),
@@ -17,9 +17,9 @@ async fn health_says_whether_the_node_serves_and_why_not() {
     served.get("", "/health/live").await.unwrap();
 }
 
-/// Reading a large data folder takes a while. The process must not be killed meanwhile.
+/// Reading a large data directory takes a while. The process must not be killed meanwhile.
 #[tokio::test]
-async fn a_node_that_reads_its_disk_lives_and_says_what_it_does() {
+async fn a_starting_node_is_live_and_reports_its_progress() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (waits, waits_for) = watch::channel(None);
@@ -28,8 +28,8 @@ async fn a_node_that_reads_its_disk_lives_and_says_what_it_does() {
     assert_eq!(served.get("", "/health/live").await.unwrap()["status"], "ok");
     for path in ["/health", "/health/ready", "/api/nodes"] {
         let error = served.get("", path).await.unwrap_err();
-        let told = (error.status(), error.to_string());
-        assert_eq!(told, (Some(503), "node-1 is starting: reading its data directory".to_owned()));
+        let response = (error.status(), error.to_string());
+        assert_eq!(response, (Some(503), "node-1 is starting: reading its data directory".to_owned()));
     }
     waits.send_replace(Some("no space".to_owned()));
     let error = served.get("", "/health").await.unwrap_err();
@@ -38,7 +38,7 @@ async fn a_node_that_reads_its_disk_lives_and_says_what_it_does() {
 
 /// All endpoints report the same outage while too few nodes are up.
 #[tokio::test]
-async fn too_few_nodes_are_told_of_everywhere() {
+async fn an_outage_is_reported_everywhere() {
     let served = Served::new().await;
     let queue = served.queue("orders");
     let status = QueueStatus { leading: false, ready: 5, ..fake::status(queue) };
@@ -73,7 +73,7 @@ async fn rabbitmqs_health_checks_are_answered() {
 
 /// Load balancers send no clients to a primary that is cut off, because another node may lead.
 #[tokio::test]
-async fn a_node_without_a_lease_is_nobodys_primary() {
+async fn a_node_without_a_lease_is_not_a_primary() {
     let served = Served::new().await;
     served.get("", "/health/primary").await.unwrap();
     assert_eq!(status_of(served.get("", "/health/primary?vhost=typo").await), 404);
@@ -84,7 +84,7 @@ async fn a_node_without_a_lease_is_nobodys_primary() {
 
 /// Load balancers send no clients to a drained site.
 #[tokio::test]
-async fn no_node_of_a_drained_site_is_anybodys_primary() {
+async fn no_node_of_a_drained_site_is_a_primary() {
     let served = Served::new().await;
     let body = json!({"file": "sites.toml", "text": include_str!("../../../../../deploy/sites.toml")});
     served.ask("boss", move |client| client.post::<Value>("/api/policies", &body)).await.unwrap();
@@ -99,7 +99,7 @@ async fn no_node_of_a_drained_site_is_anybodys_primary() {
 
 /// The management page would take that for the end of its session.
 #[tokio::test]
-async fn a_node_that_has_not_read_the_catalog_turns_nobody_away() {
+async fn a_node_without_a_catalog_is_unavailable_and_rejects_no_login() {
     let served = Served::without_users(None).await;
     served.cluster.set_health(false);
     assert_eq!(status_of(served.get("boss", "/api/whoami").await), 503);

@@ -14,7 +14,7 @@ async fn each_chart_has_the_span_that_was_asked_for_it() {
 }
 
 #[tokio::test]
-async fn metrics_are_open_and_tell_of_queues() {
+async fn metrics_are_public_and_include_queues() {
     let served = Served::new().await;
     let queue = served.queue("orders");
     let permissions = Permissions::all();
@@ -61,7 +61,7 @@ async fn metrics_are_open_and_tell_of_queues() {
 
 /// All metrics exist that dashboards and alerts use: RabbitMQ's own, and those in deploy/.
 #[tokio::test]
-async fn every_metric_that_somebody_looks_for_is_there() {
+async fn every_metric_of_the_alerts_and_dashboards_exists() {
     // Used by RabbitMQ's dashboards "Overview" and "Quorum Queues Raft".
     const RABBITMQS: &str = "connections_opened_total connections_closed_total channels_opened_total channels_closed_total \
         queues_declared_total queues_created_total queues_deleted_total process_open_fds process_open_tcp_sockets \

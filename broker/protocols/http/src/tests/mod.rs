@@ -180,9 +180,9 @@ impl Served {
     }
 }
 
-/// The fields of `told` that `of` has, too.
-fn only(told: &Value, of: &Value) -> Value {
-    of.as_object().unwrap().keys().map(|key| (key.clone(), told[key].clone())).collect()
+/// The fields of `response` that `of` has, too.
+fn only(response: &Value, of: &Value) -> Value {
+    of.as_object().unwrap().keys().map(|key| (key.clone(), response[key].clone())).collect()
 }
 
 fn status_of<T: std::fmt::Debug>(result: Result<T, ClientError>) -> u16 {

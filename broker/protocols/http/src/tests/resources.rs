@@ -57,21 +57,22 @@ async fn users_are_made_changed_and_removed() {
 }
 
 #[tokio::test]
-async fn queues_are_told_with_what_their_leader_knows() {
+async fn queues_include_the_report_of_their_leader() {
     let served = Served::new().await;
     let queue = served.queue("orders");
     served.queue("other");
     let status = QueueStatus { ready: 5, unacked: 2, bytes: 700, consumers: 1, ..fake::status(queue) };
     served.cluster.set_statuses(vec![status]);
-    let told = served.ask("watcher", |client| client.get::<Value>("/api/queues", &[("name", "orders")])).await.unwrap();
+    let response =
+        served.ask("watcher", |client| client.get::<Value>("/api/queues", &[("name", "orders")])).await.unwrap();
     let expected = json!([{
         "name": "orders", "vhost": "/", "id": queue.0, "mode": "mirror", "leader": "here", "mirrors": [],
         "in_sync": ["here"], "epoch": 1, "state": "running", "why": "", "ready": 5, "unacked": 2,
         "consumers": 1, "bytes": 700, "rates": {"publish": 0.0, "deliver": 0.0, "settle": 0.0},
     }]);
-    assert_eq!(only(&told[0], &expected[0]), expected[0]);
+    assert_eq!(only(&response[0], &expected[0]), expected[0]);
     assert_eq!(
-        (&told[0]["messages"], &told[0]["messages_unacknowledged"]),
+        (&response[0]["messages"], &response[0]["messages_unacknowledged"]),
         (&json!(7), &json!(2)),
         "as RabbitMQ says it"
     );
@@ -80,7 +81,7 @@ async fn queues_are_told_with_what_their_leader_knows() {
 }
 
 #[tokio::test]
-async fn a_name_that_no_node_has_is_told_at_the_queue() {
+async fn an_unknown_node_in_a_policy_is_reported_at_the_queue() {
     let served = Served::new().await;
     served.queue("orders");
     let text =
@@ -144,14 +145,14 @@ async fn a_node_that_is_not_there_cannot_be_forgotten() {
 }
 
 #[tokio::test]
-async fn a_policy_says_what_it_would_change_and_changes_nothing() {
+async fn a_policy_diff_changes_nothing() {
     let served = Served::new().await;
     served.queue("orders");
     let login = ("authorization", "Basic Ym9zczpzZWNyZXQ=");
     let policy = r#"{"pattern": "^orders$", "definition": {"max-length": 5}}"#;
-    let (_, told) = send(&served, "POST", "/api/policies/%2F/short/diff", &[login], policy).await;
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!((&told["added"], &told["queues"][0]["queue"]), (&json!(["short in vhost /"]), &"orders".into()));
+    let (_, response) = send(&served, "POST", "/api/policies/%2F/short/diff", &[login], policy).await;
+    let response: Value = serde_json::from_str(&response).unwrap();
+    assert_eq!((&response["added"], &response["queues"][0]["queue"]), (&json!(["short in vhost /"]), &"orders".into()));
     assert_eq!(served.get("boss", "/api/policies").await.unwrap()["policies"], json!([]));
     let unwell = served.get("boss", "/api/unwell").await.unwrap();
     assert_eq!((&unwell["queues"]["behind"]["count"], &unwell["links"]), (&0.into(), &json!([])));

@@ -63,7 +63,7 @@ impl Detail {
 
 /// Everything that is needed to show queues.
 struct Shown {
-    told: Arc<Responses<LocalQueues>>,
+    responses: Arc<Responses<LocalQueues>>,
     /// Ready messages in this node's copies, by queue id, for queues whose leader does not answer.
     copies: BTreeMap<u64, u64>,
     outage: Option<String>,
@@ -74,23 +74,23 @@ struct Shown {
 
 impl Shown {
     async fn new(api: &Api, user: &User, only: Option<&[QueueId]>, detail: Detail) -> Self {
-        let told = match detail.no_stats && !detail.totals {
+        let responses = match detail.no_stats && !detail.totals {
             true => Arc::default(),
             false => ask_led(api, &user.authorization, only).await,
         };
         let outage = api.cluster.outage();
-        let all_told = outage.is_none() && told.values().all(Result::is_ok);
-        let copies = if all_told { Vec::new() } else { statuses(api, only).await };
+        let is_complete = outage.is_none() && responses.values().all(Result::is_ok);
+        let copies = if is_complete { Vec::new() } else { statuses(api, only).await };
         let copies = copies.into_iter().map(|status| (status.queue.0, status.ready)).collect();
         let policies = PolicyIndex::of(&api.cluster.catalog());
-        Self { told, copies, outage, live: api.cluster.live(), policies, detail }
+        Self { responses, copies, outage, live: api.cluster.live(), policies, detail }
     }
 
     /// One queue with Warren's own fields and RabbitMQ's.
     fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
-        let down = self.told.iter().filter(|(_, told)| told.is_err());
+        let down = self.responses.iter().filter(|(_, responses)| responses.is_err());
         let down: BTreeSet<String> = down.map(|(node, _)| node_name(catalog, *node)).collect();
-        let row = row::unserved(row(catalog, id, queue, &self.told), &self.copies, self.outage.as_deref(), &down);
+        let row = row::unserved(row(catalog, id, queue, &self.responses), &self.copies, self.outage.as_deref(), &down);
         let mut shown = rabbitmq::declared(catalog, queue, &row, &self.live, &self.policies);
         if self.detail.no_stats {
             let keep = ["type", "durable", "auto_delete", "exclusive", "arguments", "node", "policy", "slave_nodes"];
@@ -109,7 +109,8 @@ impl Shown {
             }
             return shown;
         }
-        let local = queue.assignment.leader.and_then(|leader| self.told.get(&leader.node)?.as_ref().ok()?.get(&id.0));
+        let local =
+            queue.assignment.leader.and_then(|leader| self.responses.get(&leader.node)?.as_ref().ok()?.get(&id.0));
         shown.extend(rabbitmq::counts(&row, local.unwrap_or(&LocalQueue::default())));
         // Text and numbers can always be written as JSON.
         extend(&mut shown, serde_json::to_value(&row).unwrap_or_default());
@@ -124,7 +125,7 @@ fn extend(map: &mut Map<String, Value>, with: Value) {
 }
 
 /// `GET /api/queues`. With `name` and without `page`, returns the queue of that name in each vhost,
-/// including waiting rooms: the internal queues that hold delayed messages.
+/// including delay queues: the internal queues that hold delayed messages.
 pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
     let vhost = query.text("vhost").map(str::to_owned);
@@ -172,7 +173,7 @@ async fn answer(
     }
 }
 
-/// The queues that the user may see, sorted by vhost and name, including waiting rooms of delayed
+/// The queues that the user may see, sorted by vhost and name, including delay queues of delayed
 /// messages.
 fn seen(api: &Api, user: &User, vhost: Option<&str>, is_wanted: impl Fn(&str) -> bool) -> Vec<QueueId> {
     let catalog = api.cluster.catalog();
@@ -208,8 +209,8 @@ async fn on_page(
             return list.answer(rows(api, user, &ids, detail).await);
         };
         let path = format!("{LOCAL}?measure={key}");
-        let told = api.peers.get_all(&user.authorization, &path, measured_here(api, measure)).await;
-        let measures: Measures = told.into_values().filter_map(Result::ok).flatten().collect();
+        let responses = api.peers.get_all(&user.authorization, &path, measured_here(api, measure)).await;
+        let measures: Measures = responses.into_values().filter_map(Result::ok).flatten().collect();
         let of = |id: &QueueId| measures.get(&id.0).copied().unwrap_or_default();
         ids.sort_by(|a, b| of(a).partial_cmp(&of(b)).unwrap_or(Ordering::Equal));
     } else if list.sort.as_deref() == Some("name") {
@@ -254,7 +255,7 @@ async fn everything(api: &Api, user: &User, vhost: Option<&str>, detail: Detail,
     text.into()
 }
 
-/// The queues with this name, by vhost, including waiting rooms of delayed messages.
+/// The queues with this name, by vhost, including delay queues of delayed messages.
 fn named(catalog: &State, vhost: Option<&String>, name: &str) -> Vec<QueueId> {
     let mut found = Vec::new();
     for (vhost, of_vhost) in catalog.vhosts().filter(|(known, _)| vhost.is_none_or(|vhost| vhost == known)) {

@@ -12,7 +12,7 @@ use warren_shard::step::QueueStatus;
 
 use crate::handlers::stats::counted;
 
-/// What was declared, and which nodes have the queue.
+/// The queue's declaration and replicas.
 pub(crate) fn declared(
     catalog: &State,
     queue: &Queue,

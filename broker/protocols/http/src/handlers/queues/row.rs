@@ -67,11 +67,11 @@ pub(crate) fn unserved(
 }
 
 /// Combines the catalog's entry of a queue with the nodes' reports about the queues that they lead.
-pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, told: &Responses<LocalQueues>) -> QueueRow {
+pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Responses<LocalQueues>) -> QueueRow {
     let assignment = &queue.assignment;
     let leader = assignment.leader.map(|leader| leader.node);
     let name = |node: NodeId| node_name(catalog, node);
-    let local = leader.and_then(|leader| told.get(&leader)).map(|told| match told {
+    let local = leader.and_then(|leader| responses.get(&leader)).map(|responses| match responses {
         Ok(queues) => queues.get(&id.0).ok_or("is taking over".to_owned()),
         Err(why) => Err(why.to_string()),
     });
@@ -100,7 +100,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, told: &Responses<
                 why.push(format!("{} is at max-lag: confirms wait for it", name(node)));
             }
         } else {
-            let reason = match (&local, told.get(&node)) {
+            let reason = match (&local, responses.get(&node)) {
                 // The leader only knows that it cannot reach the node.
                 (_, Some(Err(why @ PeerError::Down))) => format!("it {why}"),
                 (Some(Ok(local)), _) if local.lagging.contains_key(&name(node)) => {

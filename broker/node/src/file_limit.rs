@@ -1,5 +1,5 @@
 //! The alarm for a node that the system does not let open enough files for its clients. It does
-//! not hold back publishers: clients that are connected go on.
+//! not hold back publishers: connected clients are unaffected.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Opens the data folder. While the machine has too little disk space or another resource for
-//! that, the node waits and says why, so nobody has to start it again later.
+//! Opens the data directory. While the machine has too little disk space or another resource for
+//! that, the node waits and reports why, so it needs no manual restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use warren_store::{Database, Options, StoreError, is_shortage};
 
 use super::alarms;
 
-/// The free disk space that opening the folder needs, since it also writes.
+/// The free disk space that opening the directory needs, since it also writes.
 const ROOM: u64 = 16 << 20;
 /// How often opening is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Opens the data folder, with at most `files` of its files open at a time. `waits` is told what
+/// Opens the data directory, with at most `files` of its files open at a time. `waits` is told what
 /// the node waits for.
 ///
 /// # Errors
