@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, Process, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
 
@@ -114,7 +115,7 @@ impl Client {
     }
 
     fn session(&self) -> Session {
-        Session { process: self.process, connection: self.connection, channel: 1, opened: self.opened }
+        Session::new(self.process, self.connection, 1, self.opened)
     }
 
     fn key(&self, number: u64) -> ConsumerKey {
@@ -211,6 +212,7 @@ impl Client {
                             site: None,
                             standing: Default::default(),
                             share: None,
+                            flow: None,
                         };
                         wants.push((queue, Local::Consume { spec, cancel_on_failover: consumer.cancel_on_failover }));
                     }
@@ -286,7 +288,8 @@ impl Client {
         let queue_of_mine = self.queue;
         let key = self.key(0);
         match (&mut self.kind, event) {
-            (Kind::Publisher { pending, .. }, ToChannel::Confirmed(queue, ranges)) => {
+            (Kind::Publisher { pending, .. }, ToChannel::Confirmed(queue, confirms)) => {
+                let ranges: Vec<(u64, u64)> = confirms.iter().map(|confirm| confirm.range()).collect();
                 for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                     match pending.remove(&(queue, sequence)) {
                         Some(message) => oracle.confirmed(&message),

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_catalog::Takeover;
+use warren_message::Message;
 use warren_queue::{Kind, Reason, Rules};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::reserved::Reservation;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+use warren_message::Message;
 use warren_queue::{DeadLetter, Deduplicate, Kind, Overflow, Retry, Rules};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 
 use crate::rng::Rng;
 
@@ -16,9 +17,9 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
         return Arc::default();
     }
     if rng.percent(15) {
-        return Arc::new(Rules { kind: Kind::Delayed, ..Rules::default() });
+        return Arc::new(Rules { kind: Kind::Delayed, format_3: true, ..Rules::default() });
     }
-    let mut rules = Rules { keeps_notes: true, ..Rules::default() };
+    let mut rules = Rules { format_3: true, ..Rules::default() };
     if rng.percent(40) {
         rules.max_priority = rng.between(1, 4) as u8;
     }

@@ -108,6 +108,7 @@ impl Link {
                 site: Some(Bytes::from_static(self.site.as_bytes())),
                 standing: Default::default(),
                 share: None,
+                flow: None,
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
         }

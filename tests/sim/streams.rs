@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use warren_message::Message;
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
-use warren_replication::message::Message;
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::{Local, ToChannel};
 
@@ -68,6 +68,7 @@ impl Reader {
                 site: None,
                 standing: Default::default(),
                 share: None,
+                flow: None,
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
             return wants;
@@ -80,7 +81,7 @@ impl Reader {
         if self.unacked > 0 && (calm || rng.percent(80)) {
             let count = some(self.unacked, rng);
             self.unacked -= count;
-            wants.push((queue, Local::Credit(key(number), count)));
+            wants.push((queue, Local::Acknowledged(key(number), count)));
         }
         // A reader that gets single messages would take too long to finish.
         let slow = calm && self.prefetch < 20 && self.next.is_some();

@@ -247,7 +247,7 @@ impl World {
             transfer_bytes: rng.pick(&[100, 1 << 20]).unwrap_or(100),
             drain_timeout: rng.pick(&[5 * MS, 50 * MS, 5_000 * MS]).unwrap_or(MS),
             sleep_after: 0,
-            ..Settings::default()
+            ..Settings::new(warren_convert::amqp091::BARE)
         };
         settings.replica.window_bytes = rng.pick(&[512, 8_192, 1 << 20]).unwrap_or(512);
         settings.replica.catch_up_bytes = settings.replica.window_bytes / 4;

@@ -20,13 +20,13 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
-    let standby = standby::is_passive(state);
+    let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), ..Rules::default() };
     if queue.is_history() {
         let history_length = Some(history::length(&queue.arguments));
-        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, standby, ..Rules::default() });
+        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, ..common });
     }
     if queue.is_delay_queue() {
-        return Arc::new(Rules { kind: Kind::Delayed, reschedules: state.reschedules(), standby, ..Rules::default() });
+        return Arc::new(Rules { kind: Kind::Delayed, reschedules: state.reschedules(), ..common });
     }
     let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let once = state.once(queue).into_iter().map(|once| {
@@ -39,8 +39,8 @@ pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
     }
     Arc::new(Rules {
         once: once.collect(),
-        keeps_notes: state.reads_notes(),
-        standby,
+        format_3: common.format_3,
+        standby: common.standby,
         traced: state.policies().traces(queue),
         retry: retry(&state.policies().delayed_retry(queue)),
         ..rules
@@ -105,7 +105,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         standby: false,
         retry: None,
         reschedules: false,
-        keeps_notes: false,
+        format_3: false,
     }
 }
 

@@ -63,9 +63,9 @@ impl State {
         self.version >= 8
     }
 
-    /// Whether every node can read the notes that leaders write into their queues' logs.
+    /// Whether every node can read queue logs of storage format 3, with envelopes and notes.
     #[must_use]
-    pub const fn reads_notes(&self) -> bool {
+    pub const fn reads_format_3(&self) -> bool {
         self.version >= 8
     }
 

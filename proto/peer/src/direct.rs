@@ -2,7 +2,7 @@
 //! questions whether that channel still exists.
 
 use bytes::Bytes;
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::link::{self as wire, direct::Kind};
 use crate::messages::MessageError;
@@ -19,7 +19,7 @@ pub struct DirectMessage {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Say {
-    /// A reply, published to the default exchange.
+    /// A reply, published to the default exchange. It travels as a bare message.
     Reply(Message),
     /// Asks whether the requester is still there. The answer has the same number.
     Ask(u64),
@@ -61,7 +61,7 @@ pub fn decode(message: wire::Direct) -> Result<DirectMessage, MessageError> {
     let secret = <[u8; 16]>::try_from(message.secret.as_ref()).map_err(|_| MessageError("no secret of an address"))?;
     let say = match message.kind.ok_or(MessageError("a direct message of unknown kind"))? {
         Kind::Reply(wire::Reply { routing_key, properties, body }) => {
-            Say::Reply(Message { exchange: Bytes::new(), routing_key, properties, body })
+            Say::Reply(Message::bare(Bytes::new(), routing_key, properties, body))
         }
         Kind::Ask(request) => Say::Ask(request),
         Kind::Present(request) => Say::Present(request),
@@ -77,12 +77,7 @@ mod tests {
 
     #[test]
     fn messages_come_back_as_they_were_and_garbage_is_refused() {
-        let message = Message {
-            exchange: Bytes::new(),
-            routing_key: Bytes::from_static(b"k"),
-            properties: Bytes::from_static(&[0, 0]),
-            body: Bytes::from_static(b"body"),
-        };
+        let message = Message::bare(Bytes::new(), "k".into(), Bytes::from_static(&[0, 0]), "body".into());
         for say in [Say::Reply(message), Say::Ask(7), Say::Present(8), Say::Absent(0)] {
             let message = DirectMessage { secret: 1 << 100 | 5, say };
             assert_eq!(decode(encode(message.clone())), Ok(message));

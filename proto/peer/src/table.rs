@@ -6,8 +6,8 @@
 //! properties as the previous one, as most have, does not repeat them.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_message::{EncodedEnvelope, Message};
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::Message;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 
 use crate::messages::MessageError;
@@ -16,6 +16,9 @@ const SAME_ROUTE: u64 = 1;
 const SAME_PROPERTIES: u64 = 2;
 /// How many bits the flags above take. The caller's flags follow them.
 const OWN_BITS: u32 = 2;
+/// An envelope precedes the properties. This flag follows the caller's three, and is set only when all nodes
+/// use storage format 3.
+const HAS_ENVELOPE: u64 = 1 << (OWN_BITS + 3);
 
 /// Writes a table.
 #[derive(Default)]
@@ -133,19 +136,25 @@ impl Packer {
         if message.exchange == self.last.exchange && message.routing_key == self.last.routing_key {
             flags |= SAME_ROUTE;
         }
-        if message.properties == self.last.properties {
+        if message.properties == self.last.properties && message.envelope == self.last.envelope {
             flags |= SAME_PROPERTIES;
+        } else if !message.envelope.is_missing() {
+            flags |= HAS_ENVELOPE;
         }
         self.table.number(flags);
         if flags & SAME_ROUTE == 0 {
             self.part(&message.exchange);
             self.part(&message.routing_key);
+            (self.last.exchange, self.last.routing_key) = (message.exchange.clone(), message.routing_key.clone());
+        }
+        if flags & HAS_ENVELOPE != 0 {
+            self.part(message.envelope.as_bytes());
         }
         if flags & SAME_PROPERTIES == 0 {
             self.part(&message.properties);
+            (self.last.envelope, self.last.properties) = (message.envelope.clone(), message.properties.clone());
         }
         self.part(&message.body);
-        self.last = Message { body: Bytes::new(), ..message.clone() };
     }
 
     fn part(&mut self, part: &[u8]) {
@@ -178,10 +187,12 @@ impl<'a> Unpacker<'a> {
             self.last.routing_key = self.part()?;
         }
         if flags & SAME_PROPERTIES == 0 {
+            let envelope = if flags & HAS_ENVELOPE == 0 { Bytes::new() } else { self.part()? };
+            self.last.envelope = EncodedEnvelope::from_bytes(envelope);
             self.last.properties = self.part()?;
         }
         let message = Message { body: self.part()?, ..self.last.clone() };
-        Ok((flags >> OWN_BITS, message))
+        Ok(((flags & !HAS_ENVELOPE) >> OWN_BITS, message))
     }
 
     fn part(&mut self) -> Result<Bytes, MessageError> {

@@ -5,16 +5,17 @@
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use warren_message::{Envelope, Message};
 use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
 use warren_queue_messages::{
-    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ReadFrom, Reading, Share,
-    Standing, StreamFilter, ToEntry, ToLeader,
+    Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Flow, Held, NamedAnswer, NamedRequest, QueueMessage,
+    ReadFrom, Reading, Share, Standing, StreamFilter, ToEntry, ToLeader,
 };
-use warren_replication::message::{Anew, Message, MirrorMessage, SettleReason};
+use warren_replication::message::{Anew, MirrorMessage, SettleReason};
 use warren_replication::reserved::Reservation;
 use warren_replication::types::{
-    Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, Version,
+    Boot, Confirm, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, SessionKind, Version,
 };
 
 fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
@@ -23,12 +24,13 @@ fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
 
 fn message() -> impl Strategy<Value = Message> {
     let route = prop::sample::select(vec!["", "orders"]);
-    (route, "[ab]{0,1}", prop_oneof![Just(Bytes::from_static(b"\x10\x00\x02")), bytes(8)], bytes(40)).prop_map(
-        |(exchange, key, properties, body)| Message {
-            exchange: Bytes::from(exchange),
-            routing_key: Bytes::from(key),
-            properties,
-            body,
+    let properties = prop_oneof![Just(Bytes::from_static(b"\x10\x00\x02")), bytes(8)];
+    (route, "[ab]{0,1}", properties, bytes(40), prop::option::of(0..2u8)).prop_map(
+        |(exchange, key, properties, body, priority)| Message {
+            envelope: priority
+                .map(|priority| Envelope { priority, ..Envelope::default() }.encode())
+                .unwrap_or_default(),
+            ..Message::bare(Bytes::from(exchange), Bytes::from(key), properties, body)
         },
     )
 }
@@ -52,12 +54,34 @@ fn key() -> impl Strategy<Value = ConsumerKey> {
 }
 
 fn session() -> impl Strategy<Value = Session> {
-    (process(), any::<u64>(), any::<u16>(), any::<u32>()).prop_map(|(process, connection, channel, opened)| Session {
-        process,
-        connection,
-        channel,
-        opened,
-    })
+    let kind = prop::sample::select(vec![SessionKind::Client, SessionKind::SiteLink, SessionKind::Restore]);
+    (process(), 0..1u64 << 61, any::<u16>(), any::<u32>(), kind)
+        .prop_map(|(process, connection, channel, opened, kind)| Session { process, connection, channel, opened, kind })
+}
+
+fn flow() -> impl Strategy<Value = Flow> {
+    any::<(u32, u32, bool)>().prop_map(|(number, credit, drain)| Flow { number, credit, drain })
+}
+
+fn confirms() -> impl Strategy<Value = Vec<Confirm>> {
+    let confirm = (any::<(u64, u64)>(), prop::option::of(0..u64::MAX));
+    vec(confirm.prop_map(|((first, last), offset)| Confirm { first, last, offset: offset.map(Offset) }), 0..10)
+}
+
+fn named_request() -> impl Strategy<Value = NamedRequest> {
+    prop_oneof![
+        (bytes(9), prop::option::of(offset())).prop_map(|(name, offset)| NamedRequest::StorePosition(name, offset)),
+        bytes(9).prop_map(NamedRequest::Position),
+        bytes(9).prop_map(NamedRequest::Producer),
+    ]
+}
+
+fn named_answer() -> impl Strategy<Value = NamedAnswer> {
+    prop_oneof![
+        prop::sample::select(vec![NamedAnswer::Stored, NamedAnswer::Refused, NamedAnswer::Unknown]),
+        offset().prop_map(NamedAnswer::Position),
+        any::<(u64, u64)>().prop_map(|(epoch, last_sequence)| NamedAnswer::Producer { epoch, last_sequence }),
+    ]
 }
 
 fn reading() -> impl Strategy<Value = Reading> {
@@ -72,7 +96,7 @@ fn reading() -> impl Strategy<Value = Reading> {
 }
 
 fn standing() -> impl Strategy<Value = Standing> {
-    any::<(u64, u64)>().prop_map(|(attached, activated)| Standing { attached, activated })
+    any::<(u64, u64, u64)>().prop_map(|(attached, activated, turn)| Standing { attached, activated, turn })
 }
 
 fn share() -> impl Strategy<Value = Option<Share>> {
@@ -81,9 +105,10 @@ fn share() -> impl Strategy<Value = Option<Share>> {
 
 fn spec() -> impl Strategy<Value = ConsumerSpec> {
     let flags = (any::<bool>(), any::<bool>());
-    let more = (prop::option::of(reading()), prop::option::of(bytes(10)), standing(), share());
+    let more =
+        (prop::option::of(reading()), prop::option::of(bytes(10)), standing(), share(), prop::option::of(flow()));
     (key(), bytes(10), any::<u32>(), flags, any::<i32>(), more).prop_map(
-        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site, standing, share))| ConsumerSpec {
+        |(key, tag, prefetch, (no_ack, exclusive), priority, (reading, site, standing, share, flow))| ConsumerSpec {
             key,
             tag,
             prefetch,
@@ -94,6 +119,7 @@ fn spec() -> impl Strategy<Value = ConsumerSpec> {
             site,
             standing,
             share,
+            flow,
         },
     )
 }
@@ -180,6 +206,12 @@ fn mirror() -> impl Strategy<Value = MirrorMessage> {
 
 fn to_leader() -> impl Strategy<Value = ToLeader> {
     prop_oneof![
+        (key(), any::<u32>(), flow()).prop_map(|(consumer, received, flow)| ToLeader::Flow {
+            consumer,
+            received,
+            flow
+        }),
+        (any::<u64>(), named_request()).prop_map(|(request, named)| ToLeader::Named { request, named }),
         (session(), any::<u64>(), any::<u64>(), vec((any::<u64>(), message()), 0..20))
             .prop_map(|(session, floor, prev, messages)| ToLeader::Publish { session, floor, prev, messages }),
         session().prop_map(|session| ToLeader::EndSession { session }),
@@ -193,7 +225,7 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
         spec().prop_map(|spec| ToLeader::Consume { spec }),
         key().prop_map(|consumer| ToLeader::Cancel { consumer }),
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Written { consumer, messages }),
-        (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Credit { consumer, messages }),
+        (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Acknowledged { consumer, messages }),
         (vec(offset(), 0..30), reason()).prop_map(|(offsets, reason)| ToLeader::Settle { offsets, reason }),
         (vec((offset(), any::<u32>()), 0..30), any::<bool>())
             .prop_map(|(offsets, unused)| ToLeader::Return { offsets, unused }),
@@ -220,7 +252,9 @@ fn closing() -> impl Strategy<Value = Closing> {
 
 fn to_entry() -> impl Strategy<Value = ToEntry> {
     prop_oneof![
-        (session(), ranges()).prop_map(|(session, ranges)| ToEntry::Confirmed { session, ranges }),
+        (session(), confirms()).prop_map(|(session, confirms)| ToEntry::Confirmed { session, confirms }),
+        (key(), any::<u32>()).prop_map(|(consumer, flow)| ToEntry::Drained { consumer, flow }),
+        (any::<u64>(), named_answer()).prop_map(|(request, answer)| ToEntry::Named { request, answer }),
         (session(), ranges()).prop_map(|(session, ranges)| ToEntry::Refused { session, ranges }),
         (session(), any::<u64>()).prop_map(|(session, from)| ToEntry::Again { session, from }),
         (deliveries(), any::<u64>())
@@ -279,24 +313,32 @@ proptest! {
     }
 
     #[test]
-    fn garbage_is_an_error(garbage in vec(any::<u8>(), 0..200), table in vec(any::<u8>(), 0..60)) {
-        if let Ok(turn) = <wire::Turn as prost::Message>::decode(Bytes::from(garbage.clone())) {
-            turn.messages.into_iter().for_each(|message| drop(messages::decode(message)));
-        }
+    fn garbage_is_an_error_or_a_valid_message(garbage in vec(any::<u8>(), 0..200), table in vec(any::<u8>(), 0..60), session in session()) {
+        let turn = <wire::Turn as prost::Message>::decode(Bytes::from(garbage.clone())).unwrap_or_default();
         let (table, payload) = (Bytes::from(table), Bytes::from(garbage));
+        let Some(Kind::EndSession(session)) =
+            messages::encode(QueueId(1), QueueMessage::ToLeader(Epoch(1), ToLeader::EndSession { session })).kind
+        else {
+            panic!("no session");
+        };
+        // No table ends in the middle of a number.
+        let cut = Bytes::from([&table[..], &[0x80]].concat());
+        let cut = wire::QueueMessage { queue: 1, epoch: 1, kind: Some(Kind::Settled(cut)) };
+        prop_assert!(messages::decode(cut).is_err());
         let deliveries = wire::Deliveries { table: table.clone(), payload: payload.clone(), floor: 0 };
         let kinds = [
             Kind::Deliver(deliveries.clone()),
             Kind::Read(wire::Read { table: table.clone(), payload: payload.clone(), ..Default::default() }),
             Kind::Got(wire::Got { delivery: Some(deliveries), ready: 0 }),
-            Kind::Publish(wire::Publish { table: table.clone(), payload, ..Default::default() }),
+            Kind::Publish(wire::Publish { session: Some(session), table: table.clone(), payload, ..Default::default() }),
             Kind::Settled(table.clone()),
             Kind::Return(wire::Return { table: table.clone(), unused: true }),
-            Kind::Confirmed(wire::Sequences { session: None, ranges: table.clone() }),
+            Kind::Confirmed(wire::Sequences { session: Some(session), ranges: table.clone(), offsets: table.clone() }),
             Kind::Claim(wire::Claim { node: 0, consumers: vec![], held: table }),
         ];
-        for kind in kinds {
-            drop(messages::decode(wire::QueueMessage { queue: 1, epoch: 1, kind: Some(kind) }));
+        let framed = kinds.into_iter().map(|kind| wire::QueueMessage { queue: 1, epoch: 1, kind: Some(kind) });
+        for (queue, message) in framed.chain(turn.messages).filter_map(|message| messages::decode(message).ok()) {
+            prop_assert_eq!(messages::decode(messages::encode(queue, message.clone())), Ok((queue, message)));
         }
     }
 
@@ -321,6 +363,7 @@ fn messages_are_slices_of_what_was_received() {
             connection: 4,
             channel: 5,
             opened: 6,
+            kind: SessionKind::Client,
         },
         floor: 0,
         prev: 0,
@@ -349,12 +392,12 @@ fn messages_are_slices_of_what_was_received() {
 
 #[test]
 fn a_batch_costs_a_few_bytes_a_message() {
-    let message = Message {
-        exchange: Bytes::from_static(b"amq.topic"),
-        routing_key: Bytes::from_static(b"orders.new"),
-        properties: Bytes::from(vec![0; 60]),
-        body: Bytes::from(vec![1; 100]),
-    };
+    let message = Message::bare(
+        Bytes::from_static(b"amq.topic"),
+        Bytes::from_static(b"orders.new"),
+        Bytes::from(vec![0; 60]),
+        Bytes::from(vec![1; 100]),
+    );
     let deliveries: Vec<Delivery> = (1000..2000)
         .map(|offset| Delivery {
             consumer: ConsumerKey {

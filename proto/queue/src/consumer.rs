@@ -39,10 +39,23 @@ pub struct ConsumerSpec {
     /// The site that this consumer belongs to, if it is a link of another site. It gets only what
     /// is reserved for that site (§4.9).
     pub site: Option<Bytes>,
-    /// Its place among the consumers of a queue with a single active consumer.
+    /// Its place among the queue's consumers.
     pub standing: Standing,
     /// Set if its channel has a channel-wide prefetch.
     pub share: Option<Share>,
+    /// Set if it receives only as many messages as it has credit for. The prefetch applies as well.
+    pub flow: Option<Flow>,
+}
+
+/// A consumer's credit. Leaders of releases before storage format 3 do not know it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Flow {
+    /// Counts the consumer's flows, so that an outdated [`ToEntry::Drained`](crate::ToEntry::Drained) is ignored.
+    pub number: u32,
+    /// How many more messages it may receive.
+    pub credit: u32,
+    /// Credit that cannot be used now is given up, and the consumer is notified when none is left.
+    pub drain: bool,
 }
 
 /// A consumer's part of a channel-wide prefetch.
@@ -56,14 +69,16 @@ pub struct Share {
     pub is_contended: bool,
 }
 
-/// When a consumer was attached and when it became the single active one. Leaders assign these
-/// numbers, which grow across epochs; 0 means never.
+/// When a consumer was attached, became the single active one, and joined the end of the round robin.
+/// Leaders assign these numbers, which grow across epochs; 0 means never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Standing {
     /// Of waiting consumers with equal priority, the lowest becomes active first.
     pub attached: u64,
     /// After a change of the leader, the highest stays active.
     pub activated: u64,
+    /// Of consumers with equal priority, the lowest gets the next message.
+    pub turn: u64,
 }
 
 /// The position of a stream's consumer. The entry node keeps it up to date and tells it to every

@@ -3,13 +3,15 @@
 //! Replication between leader and mirrors has messages of its own, which travel with these.
 
 mod consumer;
+mod named;
 mod to_entry;
 mod to_leader;
 
 use warren_replication::message::MirrorMessage;
 use warren_replication::types::Epoch;
 
-pub use consumer::{ConsumerKey, ConsumerSpec, Held, ReadFrom, Reading, Share, Standing, StreamFilter};
+pub use consumer::{ConsumerKey, ConsumerSpec, Flow, Held, ReadFrom, Reading, Share, Standing, StreamFilter};
+pub use named::{NamedAnswer, NamedRequest};
 pub use to_entry::{Closing, ConsumeOutcome, Delivery, ToEntry};
 pub use to_leader::{ONLY_WAITS, ToLeader};
 

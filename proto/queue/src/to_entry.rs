@@ -1,11 +1,12 @@
 //! What a queue's leader sends to entry nodes.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::message::Message;
+use warren_message::Message;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Epoch, Offset, Session, Version};
+use warren_replication::types::{Confirm, Epoch, Offset, Session, Version};
 
 use crate::consumer::{ConsumerKey, Standing};
+use crate::named::NamedAnswer;
 
 /// The result of [`ToLeader::Close`](crate::ToLeader::Close).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -53,12 +54,12 @@ pub struct Delivery {
 /// From a queue's leader to an entry node, which ignores leaders of earlier epochs (§6.8).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToEntry {
-    /// These publishes are committed (inclusive ranges of sequence numbers).
+    /// These publishes are committed.
     Confirmed {
         /// The publisher's session.
         session: Session,
-        /// The publishes' sequence numbers.
-        ranges: Vec<(u64, u64)>,
+        /// The publishes' sequence numbers and offsets.
+        confirms: Vec<Confirm>,
     },
     /// These publishes are refused, because of a limit or because the queue is deleted.
     Refused {
@@ -125,6 +126,20 @@ pub enum ToEntry {
         limit: u32,
         /// Whether messages are waiting that the consumer could get with a larger share.
         has_backlog: bool,
+    },
+    /// A draining consumer has no credit left. It follows all deliveries under that credit.
+    Drained {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// The [number](crate::Flow::number) of the flow.
+        flow: u32,
+    },
+    /// Answer to [`ToLeader::Named`](crate::ToLeader::Named).
+    Named {
+        /// The number of the request.
+        request: u64,
+        /// The result.
+        answer: NamedAnswer,
     },
     /// `basic.get` found nothing.
     Empty {

@@ -1,10 +1,12 @@
 //! What entry nodes send to a queue's leader.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::message::{Message, SettleReason};
+use warren_message::Message;
+use warren_replication::message::SettleReason;
 use warren_replication::types::{NodeId, Offset, Session};
 
-use crate::consumer::{ConsumerKey, ConsumerSpec, Held, Share};
+use crate::consumer::{ConsumerKey, ConsumerSpec, Flow, Held, Share};
+use crate::named::NamedRequest;
 
 /// A flag in the number of a [`ToLeader::Count`]: the sender only wants to know when its earlier
 /// requests have taken effect. The request then does not count as use of the queue. Leaders of
@@ -23,7 +25,8 @@ pub enum ToLeader {
         floor: u64,
         /// The sequence sent to this queue before the first one here, 0 = none.
         prev: u64,
-        /// Growing sequences (from 1), each following the one before it in this queue.
+        /// Growing sequences (from 1), each following the one before it in this queue. A batch
+        /// occupies one sequence per message.
         messages: Vec<(u64, Message)>,
     },
     /// The session is over: it publishes nothing more and expects no answers.
@@ -61,11 +64,28 @@ pub enum ToLeader {
     },
     /// A stream's consumer has acknowledged messages, so it may get as many more. They stay in the
     /// stream.
-    Credit {
+    Acknowledged {
         /// The consumer.
         consumer: ConsumerKey,
         /// How many messages were acknowledged.
         messages: u32,
+    },
+    /// Replaces [`ConsumerSpec::flow`].
+    Flow {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// The deliveries that had arrived since its last claim or consume, modulo 2³². Later ones count
+        /// against the credit.
+        received: u32,
+        /// The new credit.
+        flow: Flow,
+    },
+    /// A request about a named consumer or producer; answered by [`ToEntry::Named`](crate::ToEntry::Named).
+    Named {
+        /// To tell answers apart.
+        request: u64,
+        /// What is requested.
+        named: NamedRequest,
     },
     /// Changes [`ConsumerSpec::share`].
     Share {

@@ -1,14 +1,11 @@
 //! Encodes and decodes the values of the core: little-endian numbers and LEB128 varints. Every read
 //! is bounds-checked, and nothing here ever panics.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+pub(crate) use warren_message::Malformed;
+use warren_message::RemoteQueue;
 
-use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, QueueId, RemoteQueue, Session};
-
-/// The bytes end too early, or contain something impossible.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed: {0}")]
-pub struct Malformed(pub &'static str);
+use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session, SessionKind};
 
 /// Takes values from the front of a slice.
 pub(crate) struct Reader<'a> {
@@ -92,7 +89,13 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn session(&mut self) -> Result<Session, Malformed> {
-        Ok(Session { process: self.process()?, connection: self.varint()?, channel: self.u16()?, opened: self.u32()? })
+        let (process, (connection, kind)) = (self.process()?, Session::decode_connection(self.varint()?));
+        Ok(Session { process, connection, channel: self.u16()?, opened: self.u32()?, kind })
+    }
+
+    pub(crate) fn name(&mut self) -> Result<Bytes, Malformed> {
+        let length = self.count(1)?;
+        Ok(Bytes::copy_from_slice(self.bytes(length)?))
     }
 
     pub(crate) fn sender(&mut self) -> Result<Sender, Malformed> {
@@ -101,7 +104,7 @@ impl<'a> Reader<'a> {
             return Ok(Sender::Session(session));
         }
         let Process { node, incarnation, .. } = session.process;
-        let queue = QueueId(session.connection);
+        let queue = session.encoded_connection();
         Ok(Sender::RemoteQueue(RemoteQueue { cluster: node.0, name: incarnation.0, queue }))
     }
 }
@@ -124,6 +127,7 @@ pub(crate) trait Writer {
     fn put_process(&mut self, process: Process);
     fn put_session(&mut self, session: &Session);
     fn put_remote_queue(&mut self, queue: &RemoteQueue);
+    fn put_name(&mut self, name: &[u8]);
 }
 
 impl Writer for BytesMut {
@@ -148,14 +152,20 @@ impl Writer for BytesMut {
 
     fn put_session(&mut self, session: &Session) {
         self.put_process(session.process);
-        self.put_varint(session.connection);
+        self.put_varint(session.encoded_connection());
         self.put_u16_le(session.channel);
         self.put_u32_le(session.opened);
     }
 
     fn put_remote_queue(&mut self, queue: &RemoteQueue) {
         let process = Process { node: NodeId(queue.cluster), incarnation: Incarnation(queue.name), boot: Boot(0) };
-        self.put_session(&Session { process, connection: queue.queue.0, channel: 0, opened: NEVER_OPENED });
+        let kind = SessionKind::Client;
+        self.put_session(&Session { process, connection: queue.queue, channel: 0, opened: NEVER_OPENED, kind });
+    }
+
+    fn put_name(&mut self, name: &[u8]) {
+        self.put_varint(name.len() as u64);
+        self.put_slice(name);
     }
 }
 
@@ -168,17 +178,22 @@ mod tests {
     /// These exact bytes are part of stored format 1 and of the protocol between nodes.
     #[test]
     fn a_queue_of_another_site_is_written_where_a_session_would_be() {
-        let queue = RemoteQueue { cluster: 0x0102, name: 0x0304, queue: QueueId(5) };
+        let queue = RemoteQueue { cluster: 0x0102, name: 0x0304, queue: 5 };
         let mut buf = BytesMut::new();
         buf.put_remote_queue(&queue);
         let process = [2, 1, 0, 0, 0, 0, 0, 0, 4, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(buf[..], [&process[..], &[5, 0, 0, 0xff, 0xff, 0xff, 0xff]].concat());
         assert_eq!(Reader::new(&buf).sender(), Ok(Sender::RemoteQueue(queue)));
         let process = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
-        let session = Session { process, connection: 4, channel: 0, opened: 0 };
-        buf.clear();
-        buf.put_session(&session);
-        assert_eq!(Reader::new(&buf).sender(), Ok(Sender::Session(session)));
+        for (kind, encoded) in
+            [(SessionKind::Client, 4), (SessionKind::SiteLink, 1 << 62 | 4), (SessionKind::Restore, 3 << 61 | 4)]
+        {
+            let session = Session { process, connection: 4, channel: 0, opened: 0, kind };
+            buf.clear();
+            buf.put_session(&session);
+            assert_eq!(Reader::new(&buf[24..]).varint(), Ok(encoded));
+            assert_eq!(Reader::new(&buf).sender(), Ok(Sender::Session(session)));
+        }
     }
 
     #[test]

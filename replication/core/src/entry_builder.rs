@@ -4,19 +4,22 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_message::{Message, RemoteQueue};
 
 use crate::keys::Key;
-use crate::message::{Message, SettleReason};
+use crate::message::SettleReason;
 use crate::notes::Note;
-use crate::record::{Record, push_run};
+use crate::record::{Record, push_run, push_runs};
 use crate::settings::Settings;
-use crate::types::{Index, Moment, Offset, Process, RemoteQueue, Session};
+use crate::types::{Index, Moment, Offset, Process, Session};
 
 /// Records and messages of the next entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct EntryBuilder {
     pub(crate) records: Vec<Record>,
     pub(crate) messages: Vec<Message>,
+    /// The number of offsets that the messages occupy.
+    pub(crate) offsets: u64,
     /// The approximate size of the entry.
     pub(crate) bytes: usize,
     /// Since when the entry has been waiting.
@@ -51,6 +54,7 @@ impl EntryBuilder {
         let patient = |record: &Record| match record {
             Record::Publish { .. } | Record::Refuse { .. } | Record::Duplicate { .. } | Record::Arrived { .. } => true,
             Record::Settle { reason, .. } => *reason == SettleReason::Acked,
+            Record::Note(Note::Producer { .. }) => true,
             _ => false,
         };
         self.awaited || !self.records.iter().all(patient)
@@ -79,25 +83,27 @@ impl EntryBuilder {
         self.records.push(Record::EpochStart { leader, unclean });
     }
 
-    pub(crate) fn publish(&mut self, session: Session, floor: u64, sequence: u64, message: Message) {
+    pub(crate) fn publish(&mut self, session: Session, floor: u64, run: (u64, u64), message: Message) {
+        self.offsets += message.span();
         self.bytes += message.weight() + 16;
         self.messages.push(message);
         if let Some(Record::Publish { session: last, floor: known, runs }) = self.records.last_mut()
             && *last == session
         {
             *known = floor.max(*known);
-            push_run(runs, sequence);
+            push_runs(runs, run);
             return;
         }
-        self.records.push(Record::Publish { session, floor, runs: vec![(sequence, sequence)] });
+        self.records.push(Record::Publish { session, floor, runs: vec![run] });
     }
 
     /// Adds a refused publish, with its message if that is kept.
-    pub(crate) fn refuse(&mut self, session: Session, floor: u64, sequence: u64, message: Option<Message>) {
+    pub(crate) fn refuse(&mut self, session: Session, floor: u64, run: (u64, u64), message: Option<Message>) {
         self.bytes += 16;
         let keep = message.is_some();
         if let Some(message) = message {
             self.bytes += message.weight();
+            self.offsets += message.span();
             self.messages.push(message);
         }
         if let Some(Record::Refuse { session: last, floor: known, runs, kept }) = self.records.last_mut()
@@ -105,22 +111,23 @@ impl EntryBuilder {
             && *kept == keep
         {
             *known = floor.max(*known);
-            push_run(runs, sequence);
+            push_runs(runs, run);
             return;
         }
-        self.records.push(Record::Refuse { session, floor, runs: vec![(sequence, sequence)], kept: keep });
+        self.records.push(Record::Refuse { session, floor, runs: vec![run], kept: keep });
     }
 
-    pub(crate) fn duplicate(&mut self, session: Session, floor: u64, sequence: u64) {
+    pub(crate) fn duplicate(&mut self, session: Session, floor: u64, run: (u64, u64), offset: Option<Offset>) {
         self.bytes += 16;
-        if let Some(Record::Duplicate { session: last, floor: known, runs }) = self.records.last_mut()
+        if let Some(Record::Duplicate { offset: None, session: last, floor: known, runs }) = self.records.last_mut()
+            && offset.is_none()
             && *last == session
         {
             *known = floor.max(*known);
-            push_run(runs, sequence);
+            push_runs(runs, run);
             return;
         }
-        self.records.push(Record::Duplicate { session, floor, runs: vec![(sequence, sequence)] });
+        self.records.push(Record::Duplicate { offset, session, floor, runs: vec![run] });
     }
 
     pub(crate) fn arrived(&mut self, queue: RemoteQueue, floor: u64, sequence: u64) {

@@ -1,6 +1,7 @@
 //! The leader's side (§4). It appends entries, sends them to the mirrors, commits what every
 //! replica that counts has on disk, and maintains the in-sync set.
 
+mod counting;
 mod publishing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +10,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::counters::Counters;
 use crate::entry_builder::{EntryBuilder, Pace};
 use crate::isr::{InSync, Members, Stamps};
 use crate::keys::Keys;
-use crate::message::Message;
 use crate::mutation::{self, Mutation};
+use crate::notes::Note;
+use crate::producers::Producers;
 use crate::progress::{Phase, Progress};
-use crate::record::{self, Entry, Record};
+use crate::record::{self, Entry, Layout, Record};
 use crate::replica::{MirrorState, MirrorStatus};
 use crate::replica_state::ReplicaState;
 use crate::session::SessionTable;
@@ -35,6 +38,12 @@ pub(crate) struct Leader {
     appended: SessionTable,
     /// De-duplication keys of messages that may not be committed yet.
     keys: Keys,
+    /// Named producers as of the end of the log (§4.10).
+    producers: Producers,
+    /// The counters, including the next entry.
+    counters: Counters,
+    /// The last counters in the log.
+    noted: Counters,
     /// Boxed, since the smallest map has room for eleven.
     mirrors: BTreeMap<NodeId, Box<Progress>>,
     in_sync: InSync,
@@ -49,6 +58,9 @@ pub(crate) struct Leader {
 /// How many low bits of a reservation's number count within the epoch. The epoch is above them.
 const RESERVATIONS: u32 = 40;
 
+/// An entry is written when it has this many offsets. Batches can reach that with few bytes.
+const MAX_OFFSETS: u64 = 1 << 20;
+
 /// The leader cannot go on (§4.6).
 pub(crate) struct Unfit;
 
@@ -57,13 +69,14 @@ impl Leader {
     pub(crate) fn begin(state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) -> Self {
         let mut appended = state.queue_state.sessions().clone();
         let mut keys = Keys::default();
+        let mut producers = state.queue_state.notes().map(|notes| notes.producers().clone()).unwrap_or_default();
         if mutation::on(Mutation::ForgetSessions) {
             appended = SessionTable::default();
         } else if !mutation::on(Mutation::ForgetTailSessions) {
             for pending in state.log.all_pending() {
                 for record in &pending.entry.records {
                     match record {
-                        Record::Publish { session, floor, runs } | Record::Duplicate { session, floor, runs } => {
+                        Record::Publish { session, floor, runs } | Record::Duplicate { session, floor, runs, .. } => {
                             appended.publish(*session, *floor, runs);
                         }
                         Record::Refuse { session, floor, runs, .. } => appended.refuse(*session, *floor, runs),
@@ -73,17 +86,22 @@ impl Leader {
                         Record::Arrived { queue, floor, runs } => appended.arrived(*queue, *floor, runs),
                         Record::EndSession(session) => appended.end(session),
                         Record::EndOrigin(queue) => appended.end_origin(queue),
+                        Record::Note(Note::Producer { name, state }) => producers.set(name, state.clone()),
                         _ => {}
                     }
                 }
             }
         }
+        let counters = counting::inherited(state);
         let mut leader = Self {
             takeover: state.log.last().index,
             builder: EntryBuilder::default(),
             pace: Pace::default(),
             appended,
             keys,
+            producers,
+            counters,
+            noted: counters,
             mirrors: BTreeMap::new(),
             in_sync: InSync::default(),
             stamps: Stamps::default(),
@@ -158,7 +176,13 @@ impl Leader {
     pub(crate) fn propose(&mut self, state: &mut ReplicaState, now: Moment, proposal: Proposal, out: &mut Vec<Action>) {
         match proposal {
             Proposal::Publish { session, floor, prev, messages, terms } => {
-                self.publish((session, floor, prev), messages, terms.map(|terms| *terms), state, out);
+                self.publish(
+                    (session, floor, prev),
+                    messages,
+                    terms.map(|terms| *terms).unwrap_or_default(),
+                    state,
+                    out,
+                );
             }
             Proposal::Settle { offsets, reason } => self.builder.settle(offsets, reason),
             Proposal::SettleRanges { ranges, reason } => self.builder.settle_ranges(ranges, reason),
@@ -170,6 +194,8 @@ impl Leader {
             }
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
             Proposal::Note(note) => self.builder.note(note),
+            // A watermark never falls, so this record changes nothing.
+            Proposal::Flush => self.builder.watermark(Offset(0)),
             Proposal::Watermark(offset) => self.builder.watermark(offset),
             Proposal::EndSession(session) => {
                 if self.appended.get(&session).is_some() {
@@ -193,7 +219,9 @@ impl Leader {
                 }
             }
         }
-        if self.builder.bytes >= state.settings.entry_bytes {
+        if self.builder.offsets >= MAX_OFFSETS {
+            self.append(state, now, out);
+        } else if self.builder.bytes >= state.settings.entry_bytes {
             self.seal(state, now, out);
         }
     }
@@ -210,15 +238,21 @@ impl Leader {
 
     /// Writes one entry to the own store and sends it to all mirrors at the same time (§4.1).
     fn append(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let EntryBuilder { records, messages, .. } = std::mem::take(&mut self.builder);
+        let EntryBuilder { mut records, messages, offsets, .. } = std::mem::take(&mut self.builder);
+        self.counters.stored += offsets;
+        if state.format_3 && self.noted != self.counters {
+            self.noted = self.counters;
+            records.push(Record::Note(Note::Counters(Box::new(self.counters))));
+        }
         let position = Position { epoch: state.known, index: state.log.last().index.next() };
         let reuse = mutation::on(Mutation::ReuseOffset);
         let first_offset = if reuse { state.queue_state.next_offset() } else { state.log.next_offset() };
         // The expiry of messages is based on this time, so it never goes back (§3).
         let time = state.wall.max(state.log.time());
-        let bytes = Entry::encode(position, first_offset, time, &records, &messages);
-        let expiring = messages.iter().any(Message::is_special);
-        let entry = Entry { position, first_offset, time, messages: messages.len() as u32, expiring, records };
+        let bytes =
+            Entry::encode(Layout::choose(&messages, state.format_3), position, first_offset, time, &records, &messages);
+        let expiring = messages.iter().any(|message| message.envelope.is_special());
+        let entry = Entry { position, first_offset, time, messages: offsets as u32, expiring, records };
         if state.assignment.as_ref().is_some_and(|assignment| assignment.max_lag.is_some()) {
             self.trail.push(position.index, entry.messages, bytes.len(), now);
         }
@@ -553,6 +587,6 @@ impl Leader {
 
     /// The offset of the next message, uncommitted ones included.
     pub(crate) fn next_offset(&self, state: &ReplicaState) -> Offset {
-        Offset(state.log.next_offset().0 + self.builder.messages.len() as u64)
+        Offset(state.log.next_offset().0 + self.builder.offsets)
     }
 }

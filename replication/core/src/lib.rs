@@ -8,6 +8,7 @@
 mod checkpoint;
 mod codec;
 mod compaction;
+pub mod counters;
 mod damage;
 mod disk;
 mod entry_builder;
@@ -24,6 +25,7 @@ mod model;
 pub mod mutation;
 pub mod notes;
 mod plural;
+pub mod producers;
 mod progress;
 #[cfg(test)]
 mod proof;

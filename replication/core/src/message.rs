@@ -1,91 +1,9 @@
-//! A published message, and the messages between leader and mirrors (§4, §5). The broker encodes
-//! them for the network.
+//! The messages between leader and mirrors (§4, §5). The broker encodes them for the network.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Epoch, Index, Position, Version};
-
-/// A bit in the second octet of the property flags that stands for no property. The broker sets it
-/// where a message has headers that it obeys itself. Clients neither see nor set it.
-const MARK: u8 = 2;
-
-/// These properties with the broker's mark.
-#[must_use]
-pub fn marked(properties: &Bytes) -> Bytes {
-    let mut marked = BytesMut::from(&properties[..]);
-    if let Some(flags) = marked.get_mut(1) {
-        *flags |= MARK;
-    }
-    marked.freeze()
-}
-
-/// Whether these properties have the broker's mark.
-#[must_use]
-pub fn is_marked(properties: &Bytes) -> bool {
-    properties.get(1).is_some_and(|flags| flags & MARK != 0)
-}
-
-/// A published message. Its fields are slices of the buffer that it was read into, or of its log
-/// entry. It is copied only once, into the log entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Message {
-    /// Exchange name, at most 255 bytes of UTF-8.
-    pub exchange: Bytes,
-    /// Routing key, at most 255 bytes.
-    pub routing_key: Bytes,
-    /// The content header's property flags and list, as received (AMQP 0-9-1 §4.2.6.1).
-    pub properties: Bytes,
-    /// The body.
-    pub body: Bytes,
-}
-
-impl Message {
-    /// Whether it has the property `expiration`: bit 8 of the property flags.
-    #[must_use]
-    pub fn has_expiration(&self) -> bool {
-        self.properties.first().is_some_and(|flags| flags & 1 != 0)
-    }
-
-    /// Whether it has the broker's mark.
-    #[must_use]
-    pub fn is_marked(&self) -> bool {
-        is_marked(&self.properties)
-    }
-
-    /// Whether its property `priority` is above 4, which quorum queues deliver first.
-    #[must_use]
-    pub fn has_high_priority(&self) -> bool {
-        const PRIORITY: u8 = 0x08;
-        const DELIVERY_MODE: u8 = 0x10;
-        /// Content type, content encoding and headers: the flag and the size of the length prefix.
-        const STRINGS: [(u8, usize); 3] = [(0x80, 1), (0x40, 1), (0x20, 4)];
-        let priority = || {
-            let ([flags, _], mut rest) = self.properties.split_first_chunk()?;
-            if flags & PRIORITY == 0 {
-                return None;
-            }
-            for (_, prefix) in STRINGS.into_iter().filter(|(flag, _)| flags & flag != 0) {
-                let (length, value) = rest.split_at_checked(prefix)?;
-                rest = value.get(length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))..)?;
-            }
-            rest.get(usize::from(flags & DELIVERY_MODE != 0)).copied()
-        };
-        priority().is_some_and(|priority| priority > 4)
-    }
-
-    /// Whether a leader has to read its properties, whatever the queue's rules are.
-    #[must_use]
-    pub fn is_special(&self) -> bool {
-        self.has_expiration() || self.is_marked() || self.has_high_priority()
-    }
-
-    /// The number of bytes that the message counts for in budgets and limits.
-    #[must_use]
-    pub fn weight(&self) -> usize {
-        self.exchange.len() + self.routing_key.len() + self.properties.len() + self.body.len()
-    }
-}
 
 /// A message between replicas. `epoch` is the highest epoch that the sender knows. A receiver that
 /// knows a higher one answers [`MirrorMessage::Fenced`] (§5.1).

@@ -98,6 +98,9 @@ rules! {
         ForgetNotes "§6.10" "a new leader ignores pauses, moves to the back and deferred dead letters",
         ForgetUsage "§6.10" "a new leader takes the queue for one that was just declared",
         ForgetStanding "§6.8" "a new leader chooses another single active consumer",
+        ForgetTurns "§6.8" "a new leader restarts the round robin",
+        ForgetCounters "§6.10" "a new leader restarts the counters",
+        ForgetPurges "§6.10" "a new leader repeats a purge that is committed",
         RefuseEarly "§6.10" "a new leader applies limits before it knows which messages are ready",
     }
 }

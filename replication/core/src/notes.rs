@@ -5,11 +5,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
+use crate::counters::Counters;
+use crate::producers::{ProducerState, Producers};
 use crate::ranges::{self, RangeSet};
+use crate::types::{Offset, Process};
 
 /// One decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -28,6 +31,35 @@ pub enum Note {
     },
     /// Replaces the previous usage.
     Usage(Usage),
+    /// Replaces the previous counters.
+    Counters(Box<Counters>),
+    /// Replaces the previous list of recent purges.
+    Purges(Vec<Purge>),
+    /// Replaces or removes the state of a named producer.
+    Producer {
+        /// The producer.
+        name: Bytes,
+        /// `None` removes it.
+        state: Option<ProducerState>,
+    },
+    /// Replaces or removes the stored position of a named consumer.
+    Position {
+        /// The consumer.
+        name: Bytes,
+        /// `None` removes it.
+        offset: Option<Offset>,
+    },
+}
+
+/// A purge and its result, so that a repeated request gets the same answer and removes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Purge {
+    /// The entry node.
+    pub from: Process,
+    /// The entry node's number for the request.
+    pub request: u64,
+    /// How many messages were removed.
+    pub messages: u64,
 }
 
 /// How a queue that deletes itself has been used.
@@ -57,13 +89,41 @@ pub struct Notes {
     /// Restarts when `moved_back` is empty, so that a replica that joins later counts alike.
     moves: u64,
     leaving: BTreeMap<u8, RangeSet>,
+    queue: QueueNotes,
+}
+
+/// The notes that are about no message. Each replaces its predecessor, so replaying a log over a later state
+/// ends in that state again (§5.3).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct QueueNotes {
     usage: Usage,
+    counters: Option<Counters>,
+    purges: Vec<Purge>,
+    producers: Producers,
+    positions: BTreeMap<Bytes, Offset>,
+}
+
+impl QueueNotes {
+    /// The notes that result in this state.
+    fn list(&self) -> Vec<Note> {
+        let producer =
+            |(name, state): (&Bytes, &ProducerState)| Note::Producer { name: name.clone(), state: Some(state.clone()) };
+        let position = |(name, offset): (&Bytes, &Offset)| Note::Position { name: name.clone(), offset: Some(*offset) };
+        let mut notes = vec![Note::Usage(self.usage), Note::Purges(self.purges.clone())];
+        notes.extend(self.counters.map(|counters| Note::Counters(Box::new(counters))));
+        notes.extend(self.producers.iter().map(producer).chain(self.positions.iter().map(position)));
+        notes
+    }
 }
 
 const PAUSED: u8 = 1;
 const MOVED_BACK: u8 = 2;
 const LEAVING: u8 = 3;
 const USAGE: u8 = 4;
+const COUNTERS: u8 = 5;
+const PURGES: u8 = 6;
+const PRODUCER: u8 = 7;
+const POSITION: u8 = 8;
 
 impl Note {
     /// Its approximate encoded size in bytes.
@@ -72,7 +132,9 @@ impl Note {
             Self::Paused(pauses) => pauses.len(),
             Self::MovedBack(offsets) => offsets.len(),
             Self::Leaving { offsets, .. } => offsets.iter().count(),
-            Self::Usage(_) => 1,
+            Self::Usage(_) | Self::Counters(_) => 1,
+            Self::Purges(purges) => 3 * purges.len(),
+            Self::Producer { name, .. } | Self::Position { name, .. } => 2 + name.len() / 16,
         }
     }
 
@@ -94,6 +156,31 @@ impl Note {
                 out.put_u8(USAGE);
                 usage.encode(out);
             }
+            Self::Counters(counters) => {
+                out.put_u8(COUNTERS);
+                counters.encode(out);
+            }
+            Self::Purges(purges) => {
+                out.put_u8(PURGES);
+                out.put_varint(purges.len() as u64);
+                for Purge { from, request, messages } in purges {
+                    out.put_process(*from);
+                    out.put_varint(*request);
+                    out.put_varint(*messages);
+                }
+            }
+            Self::Producer { name, state } => {
+                out.put_u8(PRODUCER);
+                out.put_name(name);
+                out.put_u8(state.is_some().into());
+                state.iter().for_each(|state| state.encode(out));
+            }
+            Self::Position { name, offset } => {
+                out.put_u8(POSITION);
+                out.put_name(name);
+                out.put_u8(offset.is_some().into());
+                offset.iter().for_each(|offset| out.put_varint(offset.0));
+            }
         }
     }
 
@@ -103,6 +190,20 @@ impl Note {
             MOVED_BACK => Self::MovedBack(numbers(from, |[offset]| offset)?),
             LEAVING => Self::Leaving { reason: from.u8()?, offsets: ranges::decode(from)? },
             USAGE => Self::Usage(Usage::decode(from)?),
+            COUNTERS => Self::Counters(Box::new(Counters::decode(from)?)),
+            PURGES => {
+                let purges = (0..from.count(26)?)
+                    .map(|_| Ok(Purge { from: from.process()?, request: from.varint()?, messages: from.varint()? }));
+                Self::Purges(purges.collect::<Result<_, Malformed>>()?)
+            }
+            PRODUCER => Self::Producer {
+                name: from.name()?,
+                state: (from.u8()? != 0).then(|| ProducerState::decode(from)).transpose()?,
+            },
+            POSITION => Self::Position {
+                name: from.name()?,
+                offset: (from.u8()? != 0).then(|| from.varint().map(Offset)).transpose()?,
+            },
             _ => return Err(Malformed("unknown note")),
         })
     }
@@ -144,16 +245,40 @@ impl Notes {
     /// The last usage that was noted.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        self.usage
+        self.queue.usage
+    }
+
+    /// The last counters that were noted.
+    #[must_use]
+    pub fn counters(&self) -> Option<Counters> {
+        self.queue.counters
+    }
+
+    /// The recent purges, oldest first.
+    #[must_use]
+    pub fn purges(&self) -> &[Purge] {
+        &self.queue.purges
+    }
+
+    /// The named producers.
+    #[must_use]
+    pub fn producers(&self) -> &Producers {
+        &self.queue.producers
+    }
+
+    /// The stored positions of named consumers.
+    #[must_use]
+    pub fn positions(&self) -> &BTreeMap<Bytes, Offset> {
+        &self.queue.positions
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.queue.counters.is_none() && *self == Self::default()
     }
 
     /// The notes that are about no message.
     pub(crate) fn without_messages(&self) -> Self {
-        Self { usage: self.usage, ..Self::default() }
+        Self { queue: self.queue.clone(), ..Self::default() }
     }
 
     /// Adds a note, as far as it is about live messages. `next` is the queue's next offset.
@@ -173,7 +298,12 @@ impl Notes {
                     }
                 }
             }
-            Note::Usage(usage) => self.usage = *usage,
+            Note::Usage(usage) => self.queue.usage = *usage,
+            Note::Counters(counters) => self.queue.counters = Some(**counters),
+            Note::Purges(purges) => self.queue.purges.clone_from(purges),
+            Note::Producer { name, state } => self.queue.producers.set(name, state.clone()),
+            Note::Position { name, offset: Some(offset) } => drop(self.queue.positions.insert(name.clone(), *offset)),
+            Note::Position { name, offset: None } => drop(self.queue.positions.remove(name)),
         }
     }
 
@@ -188,6 +318,9 @@ impl Notes {
 
     /// Ends all notes on these messages.
     pub(crate) fn settled(&mut self, offsets: Range<u64>) {
+        if self.leaving.is_empty() && self.paused.is_empty() && self.moved_back.is_empty() {
+            return;
+        }
         self.leaving.retain(|_, leaving| {
             leaving.remove(offsets.clone());
             !leaving.is_empty()
@@ -204,15 +337,22 @@ impl Notes {
             out.put_u8(*reason);
             ranges::encode(offsets, out);
         }
-        self.usage.encode(out);
+        let notes = self.queue.list();
+        out.put_varint(notes.len() as u64);
+        notes.iter().for_each(|note| note.encode(out));
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         let paused = numbers(from, |[offset, until]| (offset, until))?;
         let moved_back = numbers(from, |[offset, next, number]| (offset, (next, number)))?;
         let moves = from.varint()?;
-        let leaving = (0..from.count(2)?).map(|_| Ok((from.u8()?, ranges::decode(from)?))).collect::<Result<_, _>>()?;
-        Ok(Self { paused, moved_back, moves, leaving, usage: Usage::decode(from)? })
+        let leaving =
+            (0..from.count(2)?).map(|_| Ok((from.u8()?, ranges::decode(from)?))).collect::<Result<_, Malformed>>()?;
+        let mut notes = Self { paused, moved_back, moves, leaving, queue: QueueNotes::default() };
+        for _ in 0..from.count(2)? {
+            notes.apply(&Note::decode(from)?, &RangeSet::new(), 0);
+        }
+        Ok(notes)
     }
 }
 
@@ -240,6 +380,7 @@ fn numbers<const N: usize, T, C: FromIterator<T>>(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::types::{Boot, Incarnation, NodeId};
 
     const USED: Usage = Usage { had_consumer: true, idle: Some(Idle { since: 1 << 40, expires: 60_000 }) };
 
@@ -247,8 +388,18 @@ mod tests {
         RangeSet::from_iter([range])
     }
 
-    fn examples() -> [Note; 5] {
+    fn examples() -> [Note; 11] {
+        let from = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
+        let mut producers = Producers::default();
+        let producer = warren_message::Producer { name: "p".into(), epoch: 1, sequence: 7, allows_gaps: true };
+        producers.record(&producer, 3, Offset(90));
         [
+            Note::Counters(Box::new(Counters { stored: 9, engine: [5; 16], ..Counters::default() })),
+            Note::Purges(vec![Purge { from, request: 4, messages: 300 }]),
+            Note::Producer { name: "p".into(), state: producers.get(b"p").cloned() },
+            Note::Producer { name: "q".into(), state: None },
+            Note::Position { name: "c".into(), offset: Some(Offset(0)) },
+            Note::Position { name: "d".into(), offset: None },
             Note::Paused(vec![(1, 500), (2, 900), (20, 1)]),
             Note::MovedBack(vec![4, 3, 21]),
             Note::Leaving { reason: 2, offsets: set(8..30) },
@@ -272,7 +423,8 @@ mod tests {
         notes.returned(2..4);
         assert_eq!((notes.paused().count(), notes.moved_back()), (1, vec![(4, 10)]));
         notes.settled(0..10);
-        assert_eq!(notes, Notes { usage: USED, ..Notes::default() });
+        assert_eq!((notes.usage(), notes.positions().len()), (USED, 1));
+        assert_eq!(notes, applied().without_messages());
     }
 
     #[test]

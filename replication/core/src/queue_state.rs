@@ -15,7 +15,7 @@ use crate::record::{Entry, Record};
 use crate::reserved::Reserved;
 use crate::session::SessionTable;
 use crate::step::Committed;
-use crate::types::{Offset, Position};
+use crate::types::{Confirm, Offset, Position};
 
 /// A queue's state at one committed index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct QueueState {
     next_offset: Offset,
     watermark: Offset,
     live: RangeSet,
-    /// Live offsets of entries in which any message is special ([`crate::message::Message::is_special`]).
+    /// Live offsets of entries in which any message is special ([`warren_message::EncodedEnvelope::is_special`]).
     expiring: RangeSet,
     /// Live offsets of refused messages that are kept in order to be dead-lettered.
     doomed: RangeSet,
@@ -57,7 +57,7 @@ impl QueueState {
         &self.live
     }
 
-    /// Live offsets that include every special message ([`crate::message::Message::is_special`]).
+    /// Live offsets that include every special message ([`warren_message::EncodedEnvelope::is_special`]).
     #[must_use]
     pub fn expiring(&self) -> &RangeSet {
         &self.expiring
@@ -116,8 +116,8 @@ impl QueueState {
         self.notes.as_deref()
     }
 
-    /// The queue state at the base of a log, where everything before is settled. Sessions, usage and
-    /// watermark may be of a later index, since replaying entries over them changes nothing (§5.3).
+    /// The queue state at the base of a log, where everything before is settled. Sessions, the
+    /// watermark and notes about no message may be of a later index, since replaying entries over them changes nothing (§5.3).
     pub(crate) fn at_base(&self, base: Position, next_offset: Offset) -> Self {
         Self {
             applied: base,
@@ -152,11 +152,11 @@ impl QueueState {
         for record in &entry.records {
             match record {
                 Record::Publish { session, floor, runs } => {
-                    next += total(runs);
                     self.sessions.publish(*session, *floor, runs);
                     if let Some(told) = told.as_deref_mut() {
-                        told.confirmed.push((*session, runs.clone()));
+                        told.confirmed.push((*session, confirms(runs, Some(Offset(next)))));
                     }
+                    next += total(runs);
                 }
                 Record::Refuse { session, floor, runs, kept } => {
                     if *kept {
@@ -168,10 +168,10 @@ impl QueueState {
                         told.refused.push((*session, runs.clone()));
                     }
                 }
-                Record::Duplicate { session, floor, runs } => {
+                Record::Duplicate { session, floor, runs, offset } => {
                     self.sessions.publish(*session, *floor, runs);
                     if let Some(told) = told.as_deref_mut() {
-                        told.confirmed.push((*session, runs.clone()));
+                        told.confirmed.push((*session, confirms(runs, *offset)));
                     }
                 }
                 Record::Arrived { queue, floor, runs } => self.sessions.arrived(*queue, *floor, runs),
@@ -326,6 +326,16 @@ impl QueueState {
     }
 }
 
+/// The confirms for these sequences, whose messages have consecutive offsets from `offset` on.
+fn confirms(runs: &[(u64, u64)], mut offset: Option<Offset>) -> Vec<Confirm> {
+    let confirm = |&(first, last): &(u64, u64)| {
+        let confirm = Confirm { first, last, offset };
+        offset = confirm.offset_of(last + 1);
+        confirm
+    };
+    runs.iter().map(confirm).collect()
+}
+
 /// The number of sequences in these inclusive ranges. The entry was checked when it was decoded.
 fn total(runs: &[(u64, u64)]) -> u64 {
     runs.iter().map(|(first, last)| last - first + 1).sum()
@@ -341,7 +351,7 @@ mod tests {
 
     fn session() -> Session {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-        Session { process, connection: 1, channel: 1, opened: 0 }
+        Session::new(process, 1, 1, 0)
     }
 
     fn entry(index: u64, first_offset: u64, messages: u32, records: Vec<Record>) -> Entry {

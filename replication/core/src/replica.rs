@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::counters::{Counters, EngineCounters};
 use crate::leader::{Leader, Unfit};
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Broken, Mirror};
@@ -139,6 +140,30 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.seal(&mut self.state, now, out);
         }
+    }
+
+    /// Sets whether all nodes can read storage format 3. Entries then carry envelopes and counters.
+    pub fn allow_format_3(&mut self, is_allowed: bool) {
+        self.state.format_3 = is_allowed;
+    }
+
+    /// On a leader: the current counters, and the last ones in the log.
+    #[must_use]
+    pub fn counters(&self) -> Option<(&Counters, &Counters)> {
+        if let Role::Leader(leader) = &self.role { Some(leader.counters()) } else { None }
+    }
+
+    /// On a leader: sets the engine's counters, which the next entry carries.
+    pub fn count(&mut self, engine: EngineCounters) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.count(engine);
+        }
+    }
+
+    /// On a leader: the number of messages that were settled since counting began.
+    #[must_use]
+    pub fn settled(&self) -> u64 {
+        if let Role::Leader(leader) = &self.role { leader.settled(&self.state) } else { 0 }
     }
 
     /// When [`Self::seal`] has to be called even if nothing happens and no tick is due: the next

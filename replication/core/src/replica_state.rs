@@ -29,6 +29,8 @@ pub(crate) struct ReplicaState {
     pub(crate) me: Process,
     pub(crate) queue: QueueId,
     pub(crate) settings: Settings,
+    /// All nodes can read storage format 3.
+    pub(crate) format_3: bool,
     /// The wall clock at the time of the current event.
     pub(crate) wall: u64,
     /// The highest epoch that this replica has heard of (§5.1).
@@ -61,6 +63,7 @@ impl ReplicaState {
             me,
             queue: recovery.queue,
             settings,
+            format_3: false,
             wall: 0,
             known: recovery.epoch.max(recovery.log.last().epoch),
             stored_epoch: recovery.epoch,

@@ -7,10 +7,11 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
+use warren_message::RemoteQueue;
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::ranges::{self, RangeSet};
-use crate::types::{QueueId, RemoteQueue, Session};
+use crate::types::Session;
 
 /// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps
 /// as long as older ones are still on their way.
@@ -100,7 +101,7 @@ impl SessionTable {
     /// Earlier queues of the same name at the same site. They were deleted there, so nothing more
     /// comes from them.
     pub fn outdated(&self, queue: &RemoteQueue) -> impl Iterator<Item = &RemoteQueue> {
-        let first = RemoteQueue { queue: QueueId(0), ..*queue };
+        let first = RemoteQueue { queue: 0, ..*queue };
         self.origins.range(first..*queue).map(|(queue, _)| queue)
     }
 
@@ -220,7 +221,7 @@ mod tests {
 
     fn session() -> Session {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-        Session { process, connection: 1, channel: 1, opened: 0 }
+        Session::new(process, 1, 1, 0)
     }
 
     #[test]
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn an_origins_gaps_are_bounded_and_what_is_forgotten_counts_as_new() {
         let mut table = SessionTable::default();
-        let origin = RemoteQueue { cluster: 1, name: 2, queue: QueueId(3) };
+        let origin = RemoteQueue { cluster: 1, name: 2, queue: 3 };
         for sequence in (2..).step_by(2).take(MOST_FRAGMENTS + 10) {
             table.arrived(origin, 1, &[(sequence, sequence)]);
         }
@@ -284,7 +285,7 @@ mod tests {
         let mut table = SessionTable::default();
         table.publish(session(), 2, &[(3, 5), (7, 9)]);
         table.refuse(session(), 2, &[(11, 12)]);
-        table.arrived(RemoteQueue { cluster: 1, name: 2, queue: QueueId(3) }, 1, &[(4, 6)]);
+        table.arrived(RemoteQueue { cluster: 1, name: 2, queue: 3 }, 1, &[(4, 6)]);
         let mut bytes = BytesMut::new();
         table.encode(&mut bytes);
         assert_eq!(SessionTable::decode(&mut Reader::new(&bytes)).unwrap(), table);

@@ -17,11 +17,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_message::{Message, RemoteQueue, Sender};
 
 use crate::keys::Key;
-use crate::message::{Message, MirrorMessage, SettleReason};
+use crate::message::{MirrorMessage, SettleReason};
 use crate::notes::Note;
-use crate::types::{Assignment, Boot, Damage, Index, LogEnd, Member, NodeId, Offset, Process, RemoteQueue, Session};
+use crate::types::{Assignment, Boot, Confirm, Damage, Index, LogEnd, Member, NodeId, Offset, Process, Session};
 
 /// An input of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -74,7 +75,7 @@ pub enum Proposal {
         floor: u64,
         /// The sequence number that precedes the first message.
         prev: u64,
-        /// Sequence numbers and messages.
+        /// Sequence numbers and messages. A batch occupies one number per message, from the given one on.
         messages: Vec<(u64, Message)>,
         /// The terms for new messages. Without terms, all are taken.
         terms: Option<Box<Terms>>,
@@ -121,6 +122,9 @@ pub enum Proposal {
     SkipTo(Offset),
     /// Records a decision for the next leader.
     Note(Note),
+    /// Writes an entry even if nothing else is proposed. It carries the counters, and its commit shows that
+    /// this process still leads.
+    Flush,
 }
 
 /// How a queue with limits or de-duplication treats new messages (§4.8). The terms do not apply to
@@ -139,21 +143,11 @@ pub struct Terms {
     pub released: BTreeSet<Key>,
     /// The maximum number of keys that the queue remembers.
     pub most_keys: u32,
-    /// For each message that a link brings, where it comes from. If a message from there was taken
-    /// before, this one is confirmed without being taken.
-    pub origins: Vec<Option<Origin>>,
-}
-
-/// The place of a message in a queue of another site. It identifies the message if a link brings it
-/// again, in whatever order (§4.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Origin {
-    /// The queue at the other site.
-    pub queue: RemoteQueue,
-    /// The message's place in it, from 1.
-    pub sequence: u64,
-    /// Nothing below this place will be sent from that queue again.
-    pub floor: u64,
+    /// For each message, its origin and its named producer. A message that was accepted before under one of
+    /// them is confirmed without being stored again. Empty if no message has either.
+    pub senders: Vec<Sender>,
+    /// Whether batches are refused, because consumers settle single messages.
+    pub refuses_batches: bool,
 }
 
 /// An output of a replica.
@@ -209,8 +203,8 @@ pub enum Action {
     Repeated {
         /// The publisher's session.
         session: Session,
-        /// Sequences whose messages are committed, as inclusive ranges.
-        confirmed: Vec<(u64, u64)>,
+        /// The publishes whose messages are committed.
+        confirmed: Vec<Confirm>,
         /// Sequences that were refused, as inclusive ranges.
         refused: Vec<(u64, u64)>,
     },
@@ -239,19 +233,19 @@ pub struct Committed {
     pub index: Index,
     /// When it was appended ([`crate::record::Entry::time`]).
     pub time: u64,
-    /// Whether any of its messages is special ([`crate::message::Message::is_special`]).
+    /// Whether any of its messages is special ([`warren_message::EncodedEnvelope::is_special`]).
     pub expiring: bool,
     /// The offset of the first new message. The others follow without gaps.
     pub first_offset: Offset,
-    /// The weight of each new message, in order. `record::messages` returns the messages themselves
+    /// One weight per new offset; a batch has its weight at its first offset. `record::messages` returns the messages themselves
     /// as slices of the entry.
     pub weights: Vec<u32>,
     /// The encoded entry, if it is still in memory. Otherwise it must be read from the store when
     /// needed. That happens after a restart, or if commits lag by more than `Settings::tail_bytes`.
     pub entry: Option<Bytes>,
-    /// The publishes to confirm: sessions with inclusive ranges of sequences.
-    pub confirmed: Vec<(Session, Vec<(u64, u64)>)>,
-    /// The publishes to report as refused, in the same form.
+    /// The publishes to confirm, by session.
+    pub confirmed: Vec<(Session, Vec<Confirm>)>,
+    /// The publishes to report as refused: sessions with inclusive ranges of sequences.
     pub refused: Vec<(Session, Vec<(u64, u64)>)>,
     /// The messages settled by this entry, without those that were settled before. They are ranges,
     /// since one entry may settle a million messages.

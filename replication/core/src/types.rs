@@ -334,38 +334,91 @@ pub struct Session {
     pub channel: u16,
     /// How many times this channel number was opened before on the connection.
     pub opened: u32,
+    /// What it publishes.
+    pub kind: SessionKind,
 }
 
-/// A queue of another site. It identifies the messages that a link brings from there, so that each
-/// is taken only once (§4.8).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RemoteQueue {
-    /// Its cluster.
-    pub cluster: u64,
-    /// A hash of its vhost and name, the same in every version of the broker.
-    pub name: u64,
-    /// Its id there. A queue that is deleted and declared again gets another one.
-    pub queue: QueueId,
+/// What a session publishes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum SessionKind {
+    /// New messages.
+    #[default]
+    Client,
+    /// Messages from another site, each with its position there. Only a node's own links have this kind.
+    SiteLink,
+    /// Messages from a backup or from the active site, each with its position there. Consumers may have had
+    /// them before.
+    Restore,
 }
 
-/// The highest bit set in the numbers of connections whose publishes say where they come from. Only
-/// a node's own links to other sites have such numbers.
-pub const BRINGS_ORIGINS: u64 = 1 << 62;
+/// Consecutive publishes of a session that are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Confirm {
+    /// The first sequence number.
+    pub first: u64,
+    /// The last sequence number.
+    pub last: u64,
+    /// The offset of the first message; the others follow without gaps. `None` if the messages were
+    /// deduplicated, if the leader runs an earlier release, or if they were sent again after their commit and
+    /// have no named producer.
+    pub offset: Option<Offset>,
+}
 
-/// The highest bits set in the numbers of connections that bring messages back from a backup. They
-/// say where the messages come from, too.
-pub const RESTORES: u64 = BRINGS_ORIGINS | 1 << 61;
-
-impl Session {
-    /// Whether publishes in this session say where they come from.
-    #[must_use]
-    pub const fn brings_origins(&self) -> bool {
-        self.connection >> 62 == 1
+impl Confirm {
+    /// Appends this to a list, and extends the last item if it follows directly.
+    #[inline]
+    pub fn append_to(self, confirms: &mut Vec<Self>) {
+        match confirms.last_mut() {
+            Some(last) if last.last.checked_add(1) == Some(self.first) && last.offset_of(self.first) == self.offset => {
+                last.last = self.last;
+            }
+            _ => confirms.push(self),
+        }
     }
 
-    /// Whether this session brings messages back from a backup.
+    /// The offset of the message with this sequence number, which is at least `first`.
+    #[inline]
     #[must_use]
-    pub const fn restores(&self) -> bool {
-        self.connection >> 61 == RESTORES >> 61
+    pub fn offset_of(&self, sequence: u64) -> Option<Offset> {
+        self.offset.map(|offset| Offset(offset.0.wrapping_add(sequence - self.first)))
+    }
+
+    /// The first and the last sequence number.
+    #[must_use]
+    pub const fn range(&self) -> (u64, u64) {
+        (self.first, self.last)
+    }
+}
+
+/// Logs and peers of all releases have a session's kind in bits 61 to 63 of its connection number.
+const KIND_SHIFT: u32 = 61;
+
+impl Session {
+    /// A client's session.
+    #[must_use]
+    pub const fn new(process: Process, connection: u64, channel: u16, opened: u32) -> Self {
+        Self { process, connection, channel, opened, kind: SessionKind::Client }
+    }
+
+    /// The connection number and the kind, as they are stored and sent.
+    #[must_use]
+    pub const fn encoded_connection(&self) -> u64 {
+        let kind = match self.kind {
+            SessionKind::Client => 0,
+            SessionKind::SiteLink => 0b010,
+            SessionKind::Restore => 0b011,
+        };
+        self.connection | kind << KIND_SHIFT
+    }
+
+    /// The inverse of [`Self::encoded_connection`].
+    #[must_use]
+    pub const fn decode_connection(encoded: u64) -> (u64, SessionKind) {
+        let number = encoded & ((1 << KIND_SHIFT) - 1);
+        match encoded >> KIND_SHIFT {
+            0b010 => (number, SessionKind::SiteLink),
+            0b011 => (number, SessionKind::Restore),
+            _ => (encoded, SessionKind::Client),
+        }
     }
 }

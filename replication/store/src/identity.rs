@@ -39,9 +39,9 @@ impl fmt::Display for ClusterId {
 /// A node's id: FNV-1a (64 bits) of its configured name. This must never change.
 #[must_use]
 pub fn node_id(name: &str) -> NodeId {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    NodeId(name.bytes().fold(OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME)))
+    let mut hash = fnv::FnvHasher::default();
+    std::hash::Hasher::write(&mut hash, name.as_bytes());
+    NodeId(std::hash::Hasher::finish(&hash))
 }
 
 /// The identity that is stored in the folder.

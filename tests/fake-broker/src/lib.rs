@@ -23,10 +23,10 @@ use warren_broker::tally::ExchangeTallies;
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Addresses, Command, Destination, ExchangeKind, Outcome, Permissions, State};
 use warren_membership::Usage;
+use warren_message::Message;
 use warren_oauth::Tokens;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec};
-use warren_replication::message::Message;
-use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
+use warren_replication::types::{Boot, Confirm, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Local, ToChannel};
 
 pub use tokens::token;
@@ -241,10 +241,14 @@ impl Queues {
                 let event = match (refuses, misses) {
                     (true, _) => ToChannel::Refused(id, ranges),
                     (_, true) => ToChannel::Missed(id, ranges),
-                    _ => ToChannel::Confirmed(id, ranges),
+                    _ => ToChannel::Confirmed(
+                        id,
+                        ranges.into_iter().map(|(first, last)| Confirm { first, last, offset: None }).collect(),
+                    ),
                 };
                 self.tell_channel(session.connection, session.channel, event);
             }
+            Local::Flow { .. } | Local::Named { .. } => panic!("the fake broker does not support {request:?}"),
             Local::ChannelClosed { session } => {
                 let mine = |key: &ConsumerKey| key.connection == session.connection && key.channel == session.channel;
                 queue.consumers.retain(|spec| !mine(&spec.key));
@@ -281,7 +285,7 @@ impl Queues {
                 self.tell(key, ToChannel::Got { get: key.number, queue: id, count: None, found });
             }
             // There are no streams here.
-            Local::Credit(..) => {}
+            Local::Acknowledged(..) => {}
             // Like the leader of an older release, so that channels have to park deliveries.
             Local::Share(..) => {}
             Local::Purge { connection, channel, request } => {

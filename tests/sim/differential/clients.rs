@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, Process, Session};
 use warren_shard::step::{Local, ToChannel};
 
@@ -15,22 +16,12 @@ pub(super) enum Seen {
     Confirmed(u64),
     Refused(u64),
     Consuming(bool),
-    Delivered {
-        message: Bytes,
-        count: Option<u32>,
-    },
-    Got {
-        message: Bytes,
-        count: Option<u32>,
-        left: u64,
-    },
+    Delivered { message: Bytes, count: Option<u32> },
+    Got { message: Bytes, count: Option<u32>, left: u64 },
     Empty,
-    Counted {
-        ready: u64,
-        consumers: u32,
-    },
-    /// The number of purged messages is not compared: a repeated purge counts only the remaining ones.
-    Purged,
+    Counted { ready: u64, consumers: u32 },
+    Purged(u64),
+    Drained,
     Cancelled,
     Gone,
 }
@@ -55,12 +46,12 @@ fn message(id: u64, content: &Content) -> Message {
         headers: content.key.map(|key| FieldTable::from([("x-deduplication-header", Value::I64(key))])),
         ..PropertiesBuilder::default()
     };
-    Message {
-        exchange: Bytes::new(),
-        routing_key: id.to_string().into(),
-        properties: properties.encode(),
-        body: Bytes::from_static(&[0; 20_000]).slice(..content.size),
-    }
+    Message::bare(
+        Bytes::new(),
+        id.to_string().into(),
+        properties.encode(),
+        Bytes::from_static(&[0; 20_000]).slice(..content.size),
+    )
 }
 
 impl Client {
@@ -73,7 +64,7 @@ impl Client {
     }
 
     fn session(&self, process: Process) -> Session {
-        Session { process, connection: self.index as u64, channel: 1, opened: self.opened }
+        Session::new(process, self.index as u64, 1, self.opened)
     }
 
     fn key(&self, process: Process, number: u64) -> ConsumerKey {
@@ -117,8 +108,12 @@ impl Client {
                     site: None,
                     standing: Default::default(),
                     share: None,
+                    flow: None,
                 };
                 Local::Consume { spec, cancel_on_failover: false }
+            }
+            Operation::Flow { credit, drain, .. } => {
+                Local::Flow { consumer: self.key(process, self.consumer?.0), credit, drain }
             }
             Operation::Cancel { .. } => {
                 let (number, _) = self.consumer.take()?;
@@ -146,7 +141,9 @@ impl Client {
         let each = |ranges: Vec<(u64, u64)>| ranges.into_iter().flat_map(|(first, last)| first..=last);
         let mut requests = Vec::new();
         match event {
-            ToChannel::Confirmed(_, ranges) => self.seen.extend(each(ranges).map(Seen::Confirmed)),
+            ToChannel::Confirmed(_, confirms) => {
+                self.seen.extend(each(confirms.iter().map(|confirm| confirm.range()).collect()).map(Seen::Confirmed));
+            }
             ToChannel::Refused(_, ranges) => self.seen.extend(each(ranges).map(Seen::Refused)),
             ToChannel::Consuming { attached, .. } => self.seen.push(Seen::Consuming(attached)),
             ToChannel::Deliver { consumer, offset, count, message, .. } => {
@@ -164,7 +161,8 @@ impl Client {
             }
             ToChannel::Got { found: None, .. } => self.seen.push(Seen::Empty),
             ToChannel::Counted { ready, consumers, .. } => self.seen.push(Seen::Counted { ready, consumers }),
-            ToChannel::Purged { .. } => self.seen.push(Seen::Purged),
+            ToChannel::Purged { messages, .. } => self.seen.push(Seen::Purged(messages)),
+            ToChannel::Drained { .. } => self.seen.push(Seen::Drained),
             ToChannel::Cancelled { .. } => self.seen.push(Seen::Cancelled),
             ToChannel::Gone { .. } => self.seen.push(Seen::Gone),
             other => panic!("no operation leads to {other:?}"),

@@ -9,8 +9,8 @@ use warren_catalog::Command;
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Boot, Clock, Incarnation, Moment, NodeId, Process, QueueId};
-use warren_shard::step::{Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, Transfers};
+use warren_replication::types::{Boot, Clock, Incarnation, Moment, NodeId, Offset, Process, QueueId};
+use warren_shard::step::{Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, Transfers};
 use warren_shard::{Settings, Shard};
 
 use super::clients::Client;
@@ -63,7 +63,8 @@ struct Node {
 pub(super) struct Target {
     pub(super) is_full: bool,
     pub(super) new: BTreeSet<(Bytes, Reason)>,
-    all: BTreeSet<Bytes>,
+    /// The offsets in the source, by which a real queue recognizes a repeated transfer.
+    origins: BTreeSet<Offset>,
 }
 
 pub(super) struct Cluster {
@@ -87,7 +88,7 @@ impl Cluster {
         let mut settings = Settings {
             sleep_after: if is_disturbed { 0 } else { u64::MAX },
             watermark_ahead: rng.pick(&[4, 8_192]).unwrap_or(4),
-            ..Settings::default()
+            ..Settings::new(warren_convert::amqp091::BARE)
         };
         settings.replica.checkpoint_entries = rng.pick(&[8, 4_096]).unwrap_or(8);
         let node = |index: u64| Node {
@@ -369,8 +370,12 @@ impl Cluster {
     fn transfer(&mut self, process: Process, transfers: Transfers) {
         let Transfers::Move(epoch, transfers) = transfers else { return };
         let offsets = transfers.iter().map(|transfer| transfer.offset);
+        let delay = self.rng.between(50, 2 * MS);
         // As the mover does, this drops dead letters if the queue no longer has a dead-letter exchange.
         let input = if self.catalog.rules[&QUEUE].dead_letter.is_none() {
+            for why in transfers.iter().filter_map(|transfer| Discard::of(transfer.reason)) {
+                self.after(delay, Event::Input(process, Input::Discarded(QUEUE, why, 1)));
+            }
             Input::Transferred(QUEUE, epoch, offsets.collect())
         } else if self.target.is_full {
             let obstacles = vec![Obstacle::Queue(QueueId(2))];
@@ -378,13 +383,13 @@ impl Cluster {
             Input::Deferred(QUEUE, epoch, offsets.map(deferral).collect())
         } else {
             for transfer in &transfers {
-                if self.target.all.insert(transfer.message.routing_key.clone()) {
+                if transfer.floor.is_none() || self.target.origins.insert(transfer.offset) {
                     self.target.new.insert((transfer.message.routing_key.clone(), transfer.reason));
                 }
             }
             Input::Transferred(QUEUE, epoch, offsets.collect())
         };
-        self.soon(Event::Input(process, input));
+        self.after(delay, Event::Input(process, input));
     }
 }
 

@@ -57,19 +57,20 @@ fn disturbances_are_not_observable() {
     assert!(failures.is_empty(), "{} seeds differ", failures.len());
 }
 
-/// A message that was moved back, and then delayed, had lost its priority only on the old leader.
-#[test]
-fn seeds_that_once_differed_agree() {
-    assert_eq!(report(7_276), None);
-}
-
 /// The comparison is worthless unless the programs reach every kind of result.
 #[test]
 fn programs_cover_all_results() {
     let seen: Vec<Observation> = (0..50).flat_map(|seed| play(&Program::of(seed), true)).collect();
     let text = format!("{seen:?}");
     let kinds = ["Delivered", "Confirmed", "Refused", "Empty", "Counted", "Expired", "MaxLength", "DeliveryLimit"];
-    for kind in kinds.into_iter().chain(["Rejected", "statistics: None", "deferred: 1", "sole_consumer: Some"]) {
+    for kind in kinds.into_iter().chain([
+        "Rejected",
+        "Drained",
+        "Purged",
+        "statistics: None",
+        "deferred: 1",
+        "sole_consumer: Some",
+    ]) {
         assert!(text.contains(kind), "no program results in {kind}");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use warren_queue::Reason;
-use warren_shard::step::QueueStatus;
+use warren_shard::step::{QueueStatus, Totals};
 
 use super::clients::Seen;
 use super::cluster::Cluster;
@@ -18,13 +18,13 @@ const OBSERVATION: u64 = 58_000_000;
 pub(super) struct Observation {
     /// The events of each client in this step. Answers to publishes come last, as they race with deliveries.
     clients: Vec<Vec<Seen>>,
-    /// A failover may repeat a dead letter, so only first arrivals count.
     dead_letters: BTreeSet<(Bytes, Reason)>,
     /// `None` if the queue no longer exists.
     statistics: Option<Statistics>,
+    has_counter_fallen: bool,
 }
 
-/// The queue's gauges. Its counters are not compared, as each leader starts them at 0.
+/// The queue's gauges and counters.
 #[derive(Debug, PartialEq, Eq)]
 struct Statistics {
     state: &'static str,
@@ -35,13 +35,18 @@ struct Statistics {
     consumers: u32,
     sole_consumer: Option<String>,
     head_timestamp: Option<u64>,
+    /// Without those of deliveries and gets: a delivery that is lost with its leader is repeated, and a crash
+    /// loses the counts that are in no entry yet. They are checked never to fall instead.
+    counters: Totals,
 }
 
 impl From<QueueStatus> for Statistics {
     fn from(status: QueueStatus) -> Self {
         let QueueStatus { state: (state, _), ready, unacked, deferred, bytes, consumers, head_timestamp, .. } = status;
         let sole_consumer = status.sole_consumer.map(|consumer| consumer.tag);
-        Self { state, ready, unacked, deferred, bytes, consumers, sole_consumer, head_timestamp }
+        let Totals { published, settled, acked, discarded, .. } = status.totals;
+        let counters = Totals { published, settled, acked, discarded, ..Totals::default() };
+        Self { state, ready, unacked, deferred, bytes, consumers, sole_consumer, head_timestamp, counters }
     }
 }
 
@@ -49,6 +54,7 @@ impl From<QueueStatus> for Statistics {
 pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
     let mut cluster = Cluster::new(program, is_disturbed);
     let mut observations: Vec<Observation> = Vec::new();
+    let mut counted = [0; 5];
     for (number, step) in program.steps.iter().enumerate() {
         let start = FIRST_STEP + number as u64 * STEP * 1_000;
         let disturbances = step.disturbances.iter().filter(|_| is_disturbed).map(|(at, event)| (*at, Some(*event)));
@@ -70,9 +76,14 @@ pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
             std::mem::take(&mut client.seen)
         });
         let (clients, dead_letters) = (clients.collect(), std::mem::take(&mut cluster.target.new));
-        let statistics = cluster.status().map(Statistics::from);
+        let status = cluster.status();
+        let has_counter_fallen = status.as_ref().is_some_and(|QueueStatus { totals, .. }| {
+            let now = [totals.delivered, totals.delivered_no_ack, totals.redelivered, totals.got, totals.got_nothing];
+            std::mem::replace(&mut counted, now).iter().zip(now).any(|(before, now)| now < *before)
+        });
+        let statistics = status.map(Statistics::from);
         let is_deleted = statistics.is_none();
-        observations.push(Observation { clients, dead_letters, statistics });
+        observations.push(Observation { clients, dead_letters, statistics, has_counter_fallen });
         if is_deleted {
             break;
         }
@@ -101,6 +112,7 @@ fn operate(cluster: &mut Cluster, step: usize, operation: &Operation, is_disturb
         }
         Operation::Publish { client, .. }
         | Operation::Consume { client, .. }
+        | Operation::Flow { client, .. }
         | Operation::Cancel { client }
         | Operation::Answer { client, .. }
         | Operation::Get { client }

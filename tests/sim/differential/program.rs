@@ -34,6 +34,8 @@ pub(super) struct Program {
 #[derive(Clone)]
 pub(super) struct Declaration {
     pub(super) auto_delete: bool,
+    /// Consumers have equal priorities, so they take turns.
+    rotates: bool,
     pub(super) rules: Rules,
 }
 
@@ -73,6 +75,12 @@ pub(super) enum Operation {
     },
     Cancel {
         client: usize,
+    },
+    /// Limits the client's consumer by credit.
+    Flow {
+        client: usize,
+        credit: u32,
+        drain: bool,
     },
     /// Answers the client's oldest messages, at most this many.
     Answer {
@@ -128,7 +136,7 @@ impl std::fmt::Debug for Declaration {
         let (rules, plain) = (format!("{:?}", self.rules), format!("{:?}", Rules::default()));
         let plain: Vec<&str> = plain.split(", ").collect();
         let changed: Vec<&str> = rules.split(", ").filter(|field| !plain.contains(field)).collect();
-        write!(f, "auto_delete: {}, {}", self.auto_delete, changed.join(", "))
+        write!(f, "auto_delete: {}, rotates: {}, {}", self.auto_delete, self.rotates, changed.join(", "))
     }
 }
 
@@ -179,7 +187,7 @@ impl Setting {
 
 impl Declaration {
     fn any(rng: &mut Rng) -> Self {
-        let mut rules = Rules { counted: true, keeps_notes: true, ..Rules::default() };
+        let mut rules = Rules { counted: true, format_3: true, ..Rules::default() };
         for kind in 0..Setting::KINDS {
             Setting::any(kind, rng.percent(if kind == 4 || kind == 5 { 50 } else { 25 }), rng).apply(&mut rules);
         }
@@ -195,7 +203,7 @@ impl Declaration {
             let window = if rules.releases_keys { 1_000 * STEP } else { message_ttl(rng) };
             rules.deduplicate = Some(Deduplicate { window, values: 1_000 });
         }
-        Self { auto_delete: rng.percent(15), rules }
+        Self { auto_delete: rng.percent(15), rotates: !rules.single_active && rng.percent(20), rules }
     }
 }
 
@@ -218,13 +226,14 @@ impl Operation {
             0..25 => Self::Publish { client, messages: (0..rng.between(1, 5)).map(|_| Content::any(rng)).collect() },
             25..38 => {
                 let client = if rng.percent(20) { VICTIM_CLIENT } else { client };
-                // Which of several equal consumers gets a message depends on timing even without a failover.
                 let priority = if queue.rules.single_active { rng.below(2) as i32 } else { (client as i32 + 2) % 4 };
+                let priority = if queue.rotates { 0 } else { priority };
                 let prefetch = if client == VICTIM_CLIENT { 0 } else { rng.pick(&[0, 1, 1, 2, 3]).unwrap_or(0) };
                 Self::Consume { client, prefetch, no_ack: rng.percent(10), priority }
             }
             38..44 => Self::Cancel { client },
-            44..68 => {
+            44..48 => Self::Flow { client, credit: rng.below(5) as u32, drain: rng.percent(30) },
+            48..68 => {
                 let verdict = [Verdict::Ack, Verdict::Requeue, Verdict::Requeue, Verdict::Reject];
                 let verdict = rng.pick(&verdict).unwrap_or(Verdict::Ack);
                 let messages = rng.between(1, 3) as usize;
@@ -236,8 +245,8 @@ impl Operation {
                 }
             }
             68..76 => Self::Get { client },
-            76..79 => Self::Count { client },
-            79 => Self::Purge { client },
+            76..78 => Self::Count { client },
+            78..80 => Self::Purge { client },
             80..84 => Self::CloseChannel { client },
             84..88 => Self::Disconnect,
             88..94 => Self::Policy(Setting::any(rng.below(Setting::KINDS), rng.percent(65), rng)),
@@ -248,10 +257,12 @@ impl Operation {
 }
 
 /// Disturbances around the operation, around a timer, or between them.
-fn disturbances(rules: &Rules, rng: &mut Rng) -> Vec<(i64, Disturbance)> {
+fn disturbances(Declaration { rules, rotates, .. }: &Declaration, rng: &mut Rng) -> Vec<(i64, Disturbance)> {
     let timers = [0, 0, 0, 0, 8_000, MESSAGES_EXPIRE, PAUSES_END[0], PAUSES_END[1], QUEUE_EXPIRES];
+    // Which of several equal consumers gets a message in flight depends on timing even without a failover.
+    let timers = if *rotates { &timers[4..5] } else { &timers[..] };
     let spread = rng.pick(&[1_000, 5_000, 50_000, 500_000]).unwrap_or(0);
-    let at = (rng.pick(&timers).unwrap_or(0) * 1_000 + rng.below(2 * spread)) as i64 - spread as i64;
+    let at = (rng.pick(timers).unwrap_or(0) * 1_000 + rng.below(2 * spread)) as i64 - spread as i64;
     let crash = Disturbance::Crash(rng.pick(&[5, 200, 2_000]).unwrap_or(0));
     match rng.below(100) {
         0..25 => vec![(at, Disturbance::Handover(rng.below(3) as usize))],
@@ -269,10 +280,8 @@ impl Program {
     pub(super) fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let queue = Declaration::any(&mut rng);
-        let step = |_| Step {
-            operation: Operation::any(&queue, &mut rng),
-            disturbances: disturbances(&queue.rules, &mut rng),
-        };
+        let step =
+            |_| Step { operation: Operation::any(&queue, &mut rng), disturbances: disturbances(&queue, &mut rng) };
         let steps = (0..30).map(step).collect();
         Self { seed, queue, steps }
     }

@@ -226,7 +226,7 @@ impl Read for RequestBody<'_> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use warren_broker::backup::Saved;
-    use warren_replication::message::Message;
+    use warren_message::Message;
     use warren_replication::types::Offset;
 
     use super::super::manifest::Scope;

@@ -13,7 +13,7 @@ use warren_broker::authorization::Principal;
 use warren_broker::operations::{Access, OperationError, Visitor};
 use warren_broker::refused;
 use warren_catalog::Refusal;
-use warren_replication::types::BRINGS_ORIGINS;
+use warren_replication::types::SessionKind;
 
 use crate::clients::Clients;
 use crate::connection::Connection;
@@ -35,7 +35,7 @@ pub struct Handshake {
 enum Origin {
     Client(Peer),
     /// One of the node's own links, with its owner.
-    Link(Principal),
+    Link(Principal, SessionKind),
 }
 
 /// The proof of a successful login, which only [`Handshake::authenticate`] creates.
@@ -102,8 +102,8 @@ impl Handshake {
     /// message of another site that it copies.
     #[must_use]
     pub fn for_link(clients: Arc<Clients>, owner: Principal, brings_origins: bool, stop: CancellationToken) -> Self {
-        let id = clients.next_connection_id() | if brings_origins { BRINGS_ORIGINS } else { 0 };
-        Self { id, clients, origin: Origin::Link(owner), stop }
+        let kind = if brings_origins { SessionKind::SiteLink } else { SessionKind::Client };
+        Self { id: clients.next_connection_id(), clients, origin: Origin::Link(owner, kind), stop }
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -121,7 +121,7 @@ impl Handshake {
     pub fn peer(&self) -> Option<&Peer> {
         match &self.origin {
             Origin::Client(peer) => Some(peer),
-            Origin::Link(_) => None,
+            Origin::Link(..) => None,
         }
     }
 
@@ -145,7 +145,7 @@ impl Handshake {
         let login = |principal| Login { protocol, mechanism: mechanism.to_owned(), principal };
         let peer = match &self.origin {
             Origin::Client(peer) => peer,
-            Origin::Link(owner) => return Ok(login(owner.clone())),
+            Origin::Link(owner, _) => return Ok(login(owner.clone())),
         };
         let (broker, ip) = (self.clients.broker(), peer.address.ip());
         let (user, error) = match credentials {
@@ -216,7 +216,10 @@ impl Handshake {
                 return Err(OpenError::Redirected(reason));
             }
         }
-        let context = Context::new(Arc::clone(&self.clients), Arc::clone(info), access, Some(registration));
+        let mut context = Context::new(Arc::clone(&self.clients), Arc::clone(info), access, Some(registration));
+        if let Origin::Link(_, kind) = self.origin {
+            context.session_kind = kind;
+        }
         Ok(Connection::new(context, requests, &self.stop))
     }
 }

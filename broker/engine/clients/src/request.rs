@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use warren_amqp::{FieldTable, ShortStr};
 use warren_broker::alarm::{self, Blocked};
 use warren_broker::operations::{Access, OperationError};
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::channel::{Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
 use crate::clients::Clients;

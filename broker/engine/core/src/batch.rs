@@ -1,8 +1,9 @@
 //! Collects one connection's requests to queues while its socket is read, to pass them to the shards together.
 
 use rustc_hash::FxHashMap;
+use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId, Session};
 use warren_shard::step::Local;
 
@@ -61,8 +62,8 @@ impl Batch {
 
     /// Reports an acknowledgement by a consumer of a stream.
     pub fn credit(&mut self, queue: QueueId, consumer: ConsumerKey) {
-        let request = self.joined(queue, Kind::Credit(consumer.number), || Local::Credit(consumer, 0));
-        if let Local::Credit(_, sum) = request {
+        let request = self.joined(queue, Kind::Credit(consumer.number), || Local::Acknowledged(consumer, 0));
+        if let Local::Acknowledged(_, sum) = request {
             *sum += 1;
         }
     }
@@ -110,7 +111,7 @@ mod tests {
 
     fn session(channel: u16) -> Session {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-        Session { process, connection: 1, channel, opened: 0 }
+        Session::new(process, 1, channel, 0)
     }
 
     #[test]

@@ -1,17 +1,19 @@
-//! The form in which every reader sees a stored message, whichever protocol it uses.
+//! The form in which AMQP 0-9-1 and HTTP clients see a stored message.
 
 use bytes::BytesMut;
 use warren_amqp::with_long_header;
-use warren_replication::message::Message;
+use warren_convert::amqp091;
+use warren_message::Message;
 
 use crate::routing::copies;
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
 
-/// Removes the hidden headers, and adds the number of earlier deliveries if the queue counts them.
+/// Converts a message of another protocol, removes the hidden headers, and adds the number of earlier deliveries if the queue counts them.
 /// As with RabbitMQ's quorum queues, the count appears from the second delivery on.
 #[inline]
 pub fn prepare(message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
+    amqp091::convert(message);
     if let Some(shown) = copies::shown(&message.properties) {
         message.properties = shown;
     }

@@ -18,8 +18,8 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::debug;
+use warren_message::Message;
 use warren_peer::direct::{DirectMessage, Say};
-use warren_replication::message::Message;
 use warren_replication::types::NodeId;
 
 use crate::peer::LinkHandle;

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
-use warren_replication::message::Message;
+use warren_message::{EncodedEnvelope, Message};
 
 use crate::routing::copies;
 
@@ -63,6 +63,7 @@ impl Traced {
             more,
         ]);
         Some(Message {
+            envelope: EncodedEnvelope::default(),
             exchange: EXCHANGE.into(),
             routing_key: ShortStr::truncated(key).into_bytes(),
             properties: PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.encode(),

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Value};
-use warren_replication::message::Message;
+use warren_message::Message;
 
 /// The hidden header. Consumers never see it ([`crate::routing::copies::shown`]).
 pub(crate) const HEADER: &str = "x-warren-first-death";

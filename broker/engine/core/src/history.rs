@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use warren_amqp::Properties;
 use warren_catalog::{Bind, Command, DestinationName, history};
+use warren_convert::amqp091;
+use warren_message::Message;
 use warren_queue_messages::ReadFrom;
-use warren_replication::message::Message;
 use warren_replication::types::{Offset, QueueId};
 
 use crate::local_channel::{Gone, LocalChannel};
@@ -92,7 +93,7 @@ impl Replay {
                 (exchange.as_str(), std::str::from_utf8(&message.routing_key).unwrap_or_default())
             }
         };
-        let properties = Properties::parse(&message.properties).ok();
+        let properties = Properties::parse(&amqp091::converted(message.clone()).properties).ok();
         let routes = self.broker.routing().route(&self.bind.vhost, exchange, &[key], properties.as_ref());
         // Exchanges can be bound in a cycle.
         routes.into_iter().flatten().filter(|target| *target != self.stream).collect()

@@ -7,17 +7,19 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
+use warren_convert::amqp091;
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading, Standing};
-use warren_replication::message::{Message, SettleReason};
-use warren_replication::types::{Offset, QueueId, RESTORES, Session};
+use warren_replication::message::SettleReason;
+use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, ToChannel};
 
 use crate::batch::Batch;
 use crate::ports::Broker;
 
-/// Marks connection numbers of local channels. Client connections count up from 1 and never get here.
-const CONNECTIONS: u64 = 1 << 63;
-/// Marks the numbers of requests, consumers and gets in the same way.
+/// The first connection number of local channels. Client connections count up from 1 and never get here.
+const FIRST_CONNECTION: u64 = 1 << 60;
+/// Separates the numbers of requests, consumers and gets in the same way.
 const REQUESTS: u64 = 1 << 62;
 /// The channel number; each local connection has only one channel.
 const NUMBER: u16 = 1;
@@ -41,7 +43,7 @@ pub struct LocalChannel {
 pub(crate) struct Got {
     /// Its offset in the queue.
     pub(crate) offset: Offset,
-    /// The message as it is stored; see [`crate::delivery::prepare`].
+    /// The message in AMQP 0-9-1, with its hidden headers; see [`crate::delivery::prepare`].
     pub(crate) message: Message,
 }
 
@@ -65,21 +67,21 @@ impl LocalChannel {
     /// Opens a channel.
     #[must_use]
     pub(crate) fn open(broker: Arc<dyn Broker>) -> Self {
-        Self::numbered(broker, CONNECTIONS)
+        Self::of_kind(broker, SessionKind::Client)
     }
 
     /// Opens a channel that brings messages back from a backup. Each says where it comes from
-    /// (`warren_shard::origin`), and is taken once, however often it is published.
+    /// (`warren_convert::amqp091::origin`), and is taken once, however often it is published.
     #[must_use]
     pub fn restoring(broker: Arc<dyn Broker>) -> Self {
-        Self::numbered(broker, RESTORES)
+        Self::of_kind(broker, SessionKind::Restore)
     }
 
-    fn numbered(broker: Arc<dyn Broker>, kind: u64) -> Self {
-        let connection = kind | next();
+    fn of_kind(broker: Arc<dyn Broker>, kind: SessionKind) -> Self {
+        let connection = FIRST_CONNECTION + next();
         let (to, events) = mpsc::unbounded_channel();
         broker.register(connection, to);
-        let session = Session { process: broker.process(), connection, channel: NUMBER, opened: 0 };
+        let session = Session { kind, ..Session::new(broker.process(), connection, NUMBER, 0) };
         Self { broker, session, events, early: Vec::new(), queues: FxHashSet::default(), sequence: 0 }
     }
 
@@ -92,20 +94,24 @@ impl LocalChannel {
     pub async fn publish_each(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Outcome> {
         let mut batch = Batch::default();
         let mut waits = FxHashSet::default();
-        let first = self.sequence + 1;
+        let mut sequences = Vec::with_capacity(messages.len());
         let mut outcomes = vec![Outcome::Kept; messages.len()];
         for (queues, message) in messages {
-            self.sequence += 1;
+            let sequence = self.sequence + 1;
+            self.sequence += message.span();
+            sequences.push(sequence);
             for queue in queues {
-                batch.publish(queue, self.session, self.sequence, message.clone());
-                waits.insert((queue, self.sequence));
+                batch.publish(queue, self.session, sequence, message.clone());
+                waits.insert((queue, sequence));
                 self.queues.insert(queue);
             }
         }
         self.broker.submit(batch.take());
         while !waits.is_empty() {
             let answered = self.next(|event| match event {
-                ToChannel::Confirmed(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Kept)),
+                ToChannel::Confirmed(queue, confirms) => {
+                    Some((*queue, confirms.iter().map(Confirm::range).collect(), Outcome::Kept))
+                }
                 ToChannel::Refused(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Refused)),
                 ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Missed)),
                 _ => None,
@@ -113,9 +119,9 @@ impl LocalChannel {
             // Without an answer the node is stopping.
             let Some((queue, ranges, outcome)) = answered.await else { return vec![Outcome::Refused; outcomes.len()] };
             for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
-                let place = usize::try_from(sequence.saturating_sub(first)).unwrap_or(usize::MAX);
                 if waits.remove(&(queue, sequence))
-                    && let Some(so_far) = outcomes.get_mut(place)
+                    && let Some(so_far) =
+                        sequences.binary_search(&sequence).ok().and_then(|place| outcomes.get_mut(place))
                 {
                     *so_far = outcome.max(*so_far);
                 }
@@ -153,9 +159,9 @@ impl LocalChannel {
         let mut got = Vec::new();
         for _ in numbers {
             let answer = self.next(|event| match event {
-                ToChannel::Got { found, .. } => {
-                    Some(Ok(found.clone().map(|(offset, _, message, _)| Got { offset, message })))
-                }
+                ToChannel::Got { found, .. } => Some(Ok(found
+                    .clone()
+                    .map(|(offset, _, message, _)| Got { offset, message: amqp091::converted(message) }))),
                 ToChannel::Gone { .. } => Some(Err(Gone)),
                 _ => None,
             });
@@ -188,6 +194,7 @@ impl LocalChannel {
             site: None,
             standing: Standing::default(),
             share: None,
+            flow: None,
         };
         self.queues.insert(stream);
         self.broker.submit(vec![(stream, Local::Consume { spec, cancel_on_failover: false })]);

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_catalog::{State, Verb};
-use warren_replication::message::{Message, SettleReason};
+use warren_message::Message;
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 
 use crate::alarm::{self, Blocked};
@@ -101,12 +102,12 @@ fn revived(message: &Message, home: Option<FirstDeath>) -> Message {
         _ => message.properties.clone(),
     };
     let FirstDeath { exchange, routing_key, .. } = home.unwrap_or_default();
-    Message {
-        exchange: exchange.unwrap_or_else(|| message.exchange.clone()),
-        routing_key: routing_key.unwrap_or_else(|| message.routing_key.clone()),
+    Message::bare(
+        exchange.unwrap_or_else(|| message.exchange.clone()),
+        routing_key.unwrap_or_else(|| message.routing_key.clone()),
         properties,
-        body: message.body.clone(),
-    }
+        message.body.clone(),
+    )
 }
 
 /// Finds the queue for a message, and how the message goes there.
@@ -217,12 +218,7 @@ mod tests {
 
     fn message(headers: FieldTable) -> Message {
         let properties = PropertiesBuilder { headers: Some(headers), priority: Some(3), ..Default::default() };
-        Message {
-            exchange: "dlx".into(),
-            routing_key: "dead".into(),
-            properties: properties.encode(),
-            body: "b".into(),
-        }
+        Message::bare("dlx".into(), "dead".into(), properties.encode(), "b".into())
     }
 
     #[test]

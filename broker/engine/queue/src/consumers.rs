@@ -1,6 +1,8 @@
 //! Keeps track of who holds messages and who waits for them. Consumers that have room are served by
 //! priority and then round robin. Links of other sites stand in a separate line for each site.
 
+mod flow;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
@@ -8,6 +10,7 @@ use std::hash::Hash;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
+use crate::credit::Credit;
 use crate::line::Line;
 use crate::rules::Rules;
 
@@ -76,6 +79,9 @@ struct Consumer {
     activated: u64,
     /// Its part of a channel-wide prefetch.
     share: Option<u32>,
+    credit: Credit,
+    /// When it last joined the end of its line. Unlike the ticket, this carries over to the next leader.
+    turn: u64,
 }
 
 impl Consumer {
@@ -84,6 +90,11 @@ impl Consumer {
         let Options { no_ack, prefetch, .. } = self.options;
         let prefetch = if no_ack || prefetch == 0 { u32::MAX } else { prefetch };
         self.share.map_or(prefetch, |share| share.min(prefetch))
+    }
+
+    /// Whether its prefetch, share or credit is used up while it holds this many messages.
+    fn is_full(&self, held: u32) -> bool {
+        held >= self.limit() || self.credit.left() == 0
     }
 
     /// Whether it counts as waiting for messages although its channel has given it no share.
@@ -109,6 +120,7 @@ pub(crate) struct Consumers<K> {
     by_key: FxHashMap<K, u32>,
     rotation: BTreeMap<Reverse<i32>, Line>,
     next_ticket: u64,
+    next_turn: u64,
     /// The links of each site.
     links: Vec<Links>,
     attached: u32,
@@ -136,6 +148,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             by_key: FxHashMap::default(),
             rotation: BTreeMap::new(),
             next_ticket: 0,
+            next_turn: 1,
             links: Vec::new(),
             attached: 0,
             awaiting_shares: 0,
@@ -260,6 +273,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             order,
             activated,
             share: None,
+            credit: Credit::default(),
+            turn: 0,
         });
         if new {
             *self.number(options.site) += 1;
@@ -380,6 +395,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     pub(crate) fn number_from(&mut self, first: u64) {
         self.next_order = self.next_order.max(first);
+        self.next_turn = self.next_turn.max(first);
     }
 
     pub(crate) fn standing(&self, key: &K) -> Option<(u64, u64)> {
@@ -412,20 +428,6 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         });
         self.activate(candidates.min().map(|(.., slot)| slot));
         self.preempt();
-    }
-
-    pub(crate) fn set_share(&mut self, key: &K, share: Option<u32>) {
-        let Some(&slot) = self.by_key.get(key) else { return };
-        let Some(Holder { held, consumer: Some(consumer), .. }) = self.get_mut(slot) else { return };
-        let awaited = consumer.awaits_share();
-        consumer.share = share;
-        let (awaits, is_full) = (consumer.awaits_share(), *held >= consumer.limit());
-        self.awaiting_shares = self.awaiting_shares + u32::from(awaits) - u32::from(awaited);
-        if is_full {
-            self.leave_rotation(slot);
-        } else {
-            self.enter_rotation(slot);
-        }
     }
 
     /// Stops deliveries to a consumer until it is attached again.
@@ -462,6 +464,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(crate) fn served(&mut self, slot: u32, weight: u32) {
         self.leave_rotation(slot);
         if let Some(consumer) = self.get_mut(slot).and_then(|h| h.consumer.as_mut()) {
+            consumer.credit.spend();
             consumer.unwritten.push_back(weight);
             consumer.unwritten_bytes += u64::from(weight);
         }
@@ -515,11 +518,13 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let room = !consumer.suspended
             && consumer.unwritten.len() < window.messages
             && consumer.unwritten_bytes < window.bytes
-            && holder.held < consumer.limit();
+            && !consumer.is_full(holder.held);
         if room && consumer.ticket.is_none() {
             let ticket = self.next_ticket;
             self.next_ticket += 1;
             consumer.ticket = Some(ticket);
+            consumer.turn = self.next_turn;
+            self.next_turn = self.next_turn.saturating_add(1);
             let line = match options.site.and_then(|site| self.links.get_mut(site as usize)) {
                 Some(links) => &mut links.line,
                 None => self.rotation.entry(Reverse(options.priority)).or_default(),

@@ -10,6 +10,7 @@
 //! numbers.
 
 mod consumers;
+mod credit;
 mod lanes;
 mod line;
 mod queue;

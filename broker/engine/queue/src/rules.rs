@@ -58,8 +58,9 @@ pub struct Rules {
     /// For a waiting room: publishes with the header `x-scheduled` change messages that wait there.
     /// All nodes have to know how.
     pub reschedules: bool,
-    /// All nodes can read notes, in which a leader records decisions for its successor.
-    pub keeps_notes: bool,
+    /// All nodes can read storage format 3: envelopes, and the notes in which a leader records decisions for
+    /// its successor.
+    pub format_3: bool,
     /// The queue belongs to a standby site. It refuses publishes, and nothing expires, moves on or is
     /// delivered.
     pub standby: bool,

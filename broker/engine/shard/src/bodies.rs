@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::Message;
 use warren_replication::record;
 
 use crate::seek::{Seek, Wanted};

@@ -1,12 +1,11 @@
-//! The keys for de-duplication (§4.8): hashes of the value of a message's header
-//! `x-deduplication-header`. There is one key for the queue itself if it de-duplicates, and one for
+//! The keys for deduplication (§4.8): hashes of a message's deduplication value. There is one key for
+//! the queue itself if it deduplicates, and one for
 //! each de-duplicating exchange through which the message came. Keys are stored in the log, so the
 //! way to compute them must never change.
 
-use warren_amqp::{FieldTable, Properties, Value};
+use warren_message::{Annotations, BareFormat, Message};
 use warren_queue::{Deduplicate, Rules};
 use warren_replication::keys::Key;
-use warren_replication::message::Message;
 use warren_replication::step::Terms;
 
 /// Whether these rules de-duplicate messages.
@@ -15,8 +14,11 @@ pub(crate) fn asks(rules: &Rules) -> bool {
 }
 
 /// Adds the messages' keys to the terms on which they are taken.
-pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Terms) {
-    terms.keys = messages.iter().map(|(_, message)| keys(rules, message)).collect();
+pub(crate) fn terms(rules: &Rules, bare: &BareFormat, messages: &[(u64, Message)], terms: &mut Terms) {
+    terms.keys = messages
+        .iter()
+        .map(|(_, message)| keys(rules, &message.exchange, &bare.envelope_of(message).annotations))
+        .collect();
     let exchanges = rules.once.iter().map(|once| (&once.by, once.known.values));
     let exchanges: std::collections::BTreeMap<_, _> = exchanges.collect();
     let own = rules.deduplicate.map(|known| known.values);
@@ -24,45 +26,20 @@ pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Term
 }
 
 /// The message's key for the queue itself, if the queue de-duplicates.
-pub(crate) fn own(rules: &Rules, message: &Message) -> Option<Key> {
-    rules.deduplicate.and_then(|_| keys(rules, message).first().map(|(key, _)| *key))
+pub(crate) fn own(rules: &Rules, annotations: &Annotations) -> Option<Key> {
+    rules.deduplicate.and(annotations.deduplication_value.as_ref()).map(|value| hash(value.iter()))
 }
 
 /// A message's keys, and for how many milliseconds each keeps out others with the same key. The
 /// queue's own key comes first.
-fn keys(rules: &Rules, message: &Message) -> Vec<(Key, u64)> {
-    let mut through = rules.once.iter().filter(|once| once.exchange == message.exchange).peekable();
-    if rules.deduplicate.is_none() && through.peek().is_none() {
-        return Vec::new();
-    }
-    let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
-    let Some(headers) = headers else { return Vec::new() };
-    let Some((kind, value)) = headers.get("x-deduplication-header").and_then(value) else { return Vec::new() };
-    let own = rules.deduplicate.map(|Deduplicate { window, .. }| (hash(std::iter::once(&kind).chain(&value)), window));
-    let exchanges = through.map(|once| {
-        let between = [0, kind];
-        let scoped = b"x".iter().chain(&once.by).chain(&between).chain(&value);
-        (hash(scoped), said_ttl(&headers).unwrap_or(once.known.window))
+fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, u64)> {
+    let Some(value) = &annotations.deduplication_value else { return Vec::new() };
+    let own = rules.deduplicate.map(|Deduplicate { window, .. }| (hash(value.iter()), window));
+    let exchanges = rules.once.iter().filter(|once| once.exchange == exchange).map(|once| {
+        let scoped = b"x".iter().chain(&once.by).chain(&[0]).chain(value);
+        (hash(scoped), annotations.deduplication_ttl.unwrap_or(once.known.window))
     });
     own.into_iter().chain(exchanges).collect()
-}
-
-/// The header `x-cache-ttl`: how long an exchange remembers this message's key, in milliseconds.
-fn said_ttl(headers: &FieldTable) -> Option<u64> {
-    headers.get("x-cache-ttl")?.as_i64().and_then(|ttl| u64::try_from(ttl).ok())
-}
-
-/// The kind and the octets of a value.
-fn value(value: Value) -> Option<(u8, Vec<u8>)> {
-    Some(match value {
-        Value::LongStr(text) => (b'S', text.to_vec()),
-        Value::Void => return None,
-        Value::Bool(truth) => (b't', vec![u8::from(truth)]),
-        other => match other.as_i64() {
-            Some(number) => (b'l', number.to_le_bytes().to_vec()),
-            None => (b'?', format!("{other:?}").into_bytes()),
-        },
-    })
 }
 
 /// FNV-1a of 128 bits.
@@ -76,7 +53,8 @@ pub(crate) fn hash<'a>(bytes: impl Iterator<Item = &'a u8>) -> Key {
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
     use bytes::Bytes;
-    use warren_amqp::PropertiesBuilder;
+    use warren_amqp::{PropertiesBuilder, Value};
+    use warren_convert::amqp091::BARE;
     use warren_queue::Once;
 
     use super::*;
@@ -100,18 +78,18 @@ mod tests {
             once: vec![once("a", "a"), once("b", "a"), once("a", "c")],
             ..Rules::default()
         };
-        let of = |message: &Message| keys(&rules, message);
+        let of = |message: &Message| keys(&rules, &message.exchange, &BARE.envelope_of(message).annotations);
         let (by_a, by_b, direct) =
             (of(&message("a", &[value()])), of(&message("b", &[value()])), of(&message("", &[value()])));
         assert_eq!((by_a.len(), by_b.len(), direct.len()), (3, 2, 1));
         assert_eq!((by_a[0], by_a[1].0), (direct[0], by_b[1].0), "by the same exchange, wherever it was published");
         assert!(by_a[1].0 != by_a[2].0 && by_a[0].0 != by_a[1].0);
-        assert_eq!((by_a[0].1, by_a[1].1), (9, 50));
+        assert_eq!((by_a[0], by_a[1]), ((hash(b"Sv".iter()), 9), (hash(b"xa\0Sv".iter()), 50)), "as logs have them");
         let said = of(&message("a", &[value(), ("x-cache-ttl", Value::from(3))]));
         assert_eq!((said[0].1, said[1].1), (9, 3));
         assert_eq!(of(&message("a", &[])), []);
         let mut of_two = Terms::default();
-        terms(&rules, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
+        terms(&rules, &BARE, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
         assert_eq!((of_two.keys[0].len(), of_two.keys[1].len(), of_two.most_keys), (3, 0, 17));
         assert!(asks(&rules) && !asks(&Rules::default()));
     }

@@ -1,10 +1,10 @@
 //! Collects a leader's messages to each entry node, so that a turn sends at most a few of each kind
-//! and not one for every AMQP message.
+//! and not one for every published message.
 
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
-use warren_replication::message::Message;
-use warren_replication::types::{Offset, Process, Session};
+use warren_replication::types::{Confirm, Offset, Process, Session};
 
 /// One outbox for each process with messages to send, ascending. Between turns it takes no memory.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl Outboxes {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outbox {
-    confirmed: Vec<(Session, Vec<(u64, u64)>)>,
+    confirmed: Vec<(Session, Vec<Confirm>)>,
     refused: Vec<(Session, Vec<(u64, u64)>)>,
     again: Vec<(Session, u64)>,
     pub(crate) settled: Vec<Offset>,
@@ -52,6 +52,8 @@ pub(crate) struct Outbox {
     pub(crate) floor: Offset,
     /// Messages for readers of a stream.
     reads: Vec<ToEntry>,
+    /// Answers about names, which need no lease.
+    pub(crate) named: Vec<ToEntry>,
     /// Answers to get, purge and count.
     pub(crate) answers: Vec<ToEntry>,
 }
@@ -74,8 +76,12 @@ fn merge(into: &mut Vec<(Session, Vec<(u64, u64)>)>, session: Session, ranges: V
 }
 
 impl Outbox {
-    pub(crate) fn confirm(&mut self, session: Session, ranges: Vec<(u64, u64)>) {
-        merge(&mut self.confirmed, session, ranges);
+    pub(crate) fn confirm(&mut self, session: Session, confirms: Vec<Confirm>) {
+        match self.confirmed.last_mut().filter(|(last, _)| *last == session) {
+            Some((_, known)) => confirms.into_iter().for_each(|confirm| confirm.append_to(known)),
+            None if confirms.is_empty() => {}
+            None => self.confirmed.push((session, confirms)),
+        }
     }
 
     pub(crate) fn refuse(&mut self, session: Session, ranges: Vec<(u64, u64)>) {
@@ -106,8 +112,8 @@ impl Outbox {
     /// Sends everything in causal order: settles and returns, which end a hold, come before
     /// deliveries, which begin one.
     fn drain(&mut self, mut say: impl FnMut(ToEntry)) {
-        for (session, ranges) in self.confirmed.drain(..) {
-            say(ToEntry::Confirmed { session, ranges });
+        for (session, confirms) in self.confirmed.drain(..) {
+            say(ToEntry::Confirmed { session, confirms });
         }
         for (session, ranges) in self.refused.drain(..) {
             say(ToEntry::Refused { session, ranges });
@@ -122,6 +128,7 @@ impl Outbox {
             say(ToEntry::Returned { offsets: std::mem::take(&mut self.returned) });
         }
         self.consuming.drain(..).for_each(&mut say);
+        self.named.drain(..).for_each(&mut say);
         self.reads.drain(..).for_each(&mut say);
         if !self.deliveries.is_empty() {
             say(ToEntry::Deliver { deliveries: std::mem::take(&mut self.deliveries), floor: self.floor });

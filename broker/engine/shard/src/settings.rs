@@ -1,10 +1,13 @@
 //! The limits and timeouts of a shard.
 
+use warren_message::BareFormat;
 use warren_queue::Window;
 
 /// Limits (in bytes or messages) and timeouts (in microseconds) of one shard.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// Reads the messages that have no envelope.
+    pub bare: BareFormat,
     /// The settings of each replica.
     pub replica: warren_replication::settings::Settings,
     /// The delivery window: what may be on its way to one consumer and not yet written.
@@ -51,9 +54,12 @@ pub struct Settings {
     pub sleep_after: u64,
 }
 
-impl Default for Settings {
-    fn default() -> Self {
+impl Settings {
+    /// The default settings.
+    #[must_use]
+    pub fn new(bare: BareFormat) -> Self {
         Self {
+            bare,
             replica: warren_replication::settings::Settings::default(),
             window: Window::default(),
             lease: 600_000,
@@ -76,9 +82,7 @@ impl Default for Settings {
             sleep_after: 1_000_000,
         }
     }
-}
 
-impl Settings {
     /// How long a successor waits for its predecessor's lease to end: L·(1+ρ)/(1−ρ), where ρ = 1 %
     /// is the clocks' greatest drift (§6.7).
     #[must_use]

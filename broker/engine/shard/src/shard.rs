@@ -8,10 +8,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{Boot, Clock, Moment, NodeId, Offset, Process, QueueId, RemoteQueue};
+use warren_replication::types::{Boot, Clock, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::alarms::Alarms;
 use crate::bodies::Budget;

@@ -2,15 +2,16 @@
 //! same offsets. So two sets of offsets say all that the copy lacks, and the active site keeps nothing
 //! for its standby.
 
+use warren_message::{BareFormat, Message, Origin, RemoteQueue, Sender};
 use warren_queue::Rules;
 use warren_ranges::RangeSet;
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::replica::Replica;
-use warren_replication::step::{Origin, Proposal, Terms};
-use warren_replication::types::{Index, Offset, Process, RESTORES, RemoteQueue, Session};
+use warren_replication::step::{Proposal, Terms};
+use warren_replication::types::{Index, Offset, Process, Session, SessionKind};
 
+use crate::dedup_keys;
 use crate::leader::Log;
-use crate::{dedup_keys, origin};
 
 /// What is committed of a queue, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ impl Contents {
             next: state.next_offset().0,
             live: state.live().clone(),
             entry: replica.locate(Offset(state.live().first_from(from).unwrap_or(from))),
-            source: state.sessions().origins().find(|queue| !origin::is_publisher(queue)).copied(),
+            source: state.sessions().origins().find(|queue| !queue.is_session()).copied(),
             is_changing: replica.has_uncommitted(),
         })
     }
@@ -54,25 +55,32 @@ pub struct Update {
 
 impl Update {
     /// Proposes what the copy lacks of it.
-    pub(crate) fn propose(self, me: Process, rules: &Rules, log: &mut Log<'_>) {
+    pub(crate) fn propose(self, me: Process, rules: &Rules, bare: &BareFormat, log: &mut Log<'_>) {
         let Self { source, messages, settled } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
-        let session = Session { process: me, connection: RESTORES, channel: 0, opened: 0 };
+        let session = Session { kind: SessionKind::Restore, ..Session::new(me, 0, 0, 0) };
         let end = log.replica.next_offset();
         // Sequences count from 1.
         let new = messages.into_iter().filter(|(offset, _)| *offset >= end);
-        let new: Vec<(u64, Message)> = new.map(|(offset, message)| (offset.0 + 1, message)).collect();
-        for run in new.chunk_by(|(before, _), (after, _)| before + 1 == *after) {
+        let sealed = |message: Message| match message.envelope.is_missing() {
+            true => Message { envelope: bare.envelope_of(&message).encode(), ..message },
+            false => message,
+        };
+        let new: Vec<(u64, Message)> = new.map(|(offset, message)| (offset.0 + 1, sealed(message))).collect();
+        for run in new.chunk_by(|(before, message), (after, _)| before + message.span() == *after) {
             let floor = run[0].0;
             let mut terms = Box::<Terms>::default();
             if dedup_keys::asks(rules) {
-                dedup_keys::terms(rules, run, &mut terms);
+                dedup_keys::terms(rules, bare, run, &mut terms);
             }
             // By these, a site that comes back after a takeover hands over only what the copy never had.
-            terms.origins = run.iter().map(|&(sequence, _)| Some(Origin { queue: source, sequence, floor })).collect();
+            let sender = |sequence| Sender { origin: Some(Origin { queue: source, sequence, floor }), producer: None };
+            terms.senders = run.iter().map(|(sequence, _)| sender(*sequence)).collect();
             log.propose(Proposal::SkipTo(Offset(floor - 1)));
             // Consumers of the active site may have had them.
-            log.propose(Proposal::Watermark(Offset(floor - 1 + run.len() as u64)));
+            log.propose(Proposal::Watermark(Offset(
+                floor - 1 + run.iter().map(|(_, message)| message.span()).sum::<u64>(),
+            )));
             log.propose(Proposal::Publish { session, floor, prev: 0, messages: run.to_vec(), terms: Some(terms) });
         }
     }

@@ -7,6 +7,7 @@ use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster_view::ClusterView;
 use crate::local_queue::{Copy, LocalQueue};
+use crate::settings::Settings;
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
 use crate::stream::Stream;
@@ -19,6 +20,7 @@ pub(crate) struct Figures {
     counts: Counts,
     deferred: u64,
     totals: Totals,
+    inherited: Totals,
     sole_consumer: Option<Box<SoleConsumer>>,
     head_timestamp: Option<u64>,
     sites: Vec<SiteStatus>,
@@ -28,11 +30,11 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    fn of(local: &LocalQueue) -> Self {
+    fn of(local: &LocalQueue, settings: &Settings) -> Self {
         let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
-        let (counts, totals) = match (local.stream(), leader) {
-            (Some(stream), _) => (stream_counts(stream, local.copy()), stream.totals),
-            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.totals),
+        let (counts, inherited) = match (local.stream(), leader) {
+            (Some(stream), _) => (stream_counts(stream, local.copy()), stream.inherited_totals),
+            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.inherited_totals),
             (None, None) => (None, Totals::default()),
         };
         let live = replica.map_or(0, |replica| replica.queue_state().live().len());
@@ -40,9 +42,10 @@ impl Figures {
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             deferred: leader.map_or(0, |leader| leader.moves.deferred()),
-            totals,
+            totals: replica.map(Totals::of).unwrap_or_default(),
+            inherited,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
-            head_timestamp: leader.and_then(|leader| leader.head_timestamp()),
+            head_timestamp: leader.and_then(|leader| leader.head_timestamp(&settings.bare)),
             sites: sites.unwrap_or_default(),
             log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
             checkpoint: replica.map_or(0, |replica| replica.base().index.0),
@@ -57,7 +60,7 @@ fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<W
     if let Some(figures) = local.figures.as_deref().filter(|_| cluster.leased()) {
         return (figures.clone(), None, Vec::new());
     }
-    let figures = Figures::of(local);
+    let figures = Figures::of(local, cluster.settings);
     let waits = match local.stream() {
         Some(stream) => stream.counts().is_none().then_some(Waits::Log),
         None => local.leader().and_then(|leader| leader.waits(cluster)),
@@ -75,7 +78,8 @@ fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<W
 pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
     let (figures, waits, mirrors) = look(local, cluster);
     local.sleep_on();
-    let Figures { counts, deferred, totals, sole_consumer, head_timestamp, sites, log, checkpoint, damage } = figures;
+    let Figures { counts, deferred, totals, inherited, sole_consumer, head_timestamp, sites, log, checkpoint, damage } =
+        figures;
     let Counts { ready, unacked, bytes, consumers, wanting } = counts;
     let assignment = local.assignment()?;
     let leading = local.is_leading();
@@ -155,6 +159,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         lagging,
         lags,
         totals,
+        inherited,
     })
 }
 

@@ -1,5 +1,9 @@
 //! What goes into a shard and what comes out of one turn of it.
 
+mod channel;
+mod status;
+mod transfer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,15 +11,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
-use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, Share};
-use warren_replication::message::{Message, SettleReason};
-use warren_replication::reserved::Reservation;
+use warren_queue_messages::{ConsumerKey, QueueMessage};
+use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
 use warren_replication::types::{
-    Assignment, Boot, Damage, Epoch, Index, Lag, LogEnd, Member, Moment, NodeId, Offset, Process, QueueId, Session,
+    Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, QueueId, Session,
 };
 
 use crate::standby::Update;
+pub use channel::{Local, ToChannel};
+pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
+pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
 
 /// A queue's entry in the applied catalog, as far as a shard cares.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,194 +110,6 @@ pub enum Input {
     Tick,
 }
 
-/// A channel's request to one queue.
-#[derive(Clone, Debug)]
-pub enum Local {
-    /// Publishes of one session, in order of their sequence numbers.
-    Publish {
-        /// The channel's session.
-        session: Session,
-        /// Each message with its sequence number, which counts from 1 across the whole channel.
-        messages: Vec<(u64, Message)>,
-    },
-    /// The channel is closed. Its consumers are cancelled, its unacknowledged messages are
-    /// returned, and its session ends once no publish is pending.
-    ChannelClosed {
-        /// The channel's session.
-        session: Session,
-    },
-    /// `basic.consume`.
-    Consume {
-        /// The consumer's options.
-        spec: ConsumerSpec,
-        /// `x-cancel-on-ha-failover`: cancel the consumer when the queue gets another leader.
-        cancel_on_failover: bool,
-    },
-    /// `basic.cancel`.
-    Cancel(ConsumerKey),
-    /// This many deliveries to the consumer were written to its socket.
-    Written(ConsumerKey, u32),
-    /// This many deliveries to this consumer of a stream were acknowledged.
-    Credit(ConsumerKey, u32),
-    /// The consumer's part of its channel's prefetch has changed.
-    Share(ConsumerKey, Option<Share>),
-    /// `basic.ack`, or reject without requeue.
-    Settle(Vec<Offset>, SettleReason),
-    /// Messages go back to the queue, such as by `basic.nack` with requeue.
-    Return(Vec<Offset>),
-    /// Messages go back to the queue although no client has returned them. They do not rest before
-    /// they are delivered again.
-    GiveBack(Vec<Offset>),
-    /// `basic.get` under this key.
-    Get(ConsumerKey),
-    /// `queue.purge`.
-    Purge {
-        /// The connection that asks.
-        connection: u64,
-        /// The channel that asks.
-        channel: u16,
-        /// Echoed in the answer.
-        request: u64,
-    },
-    /// Asks for the numbers of ready messages and consumers.
-    Count {
-        /// The connection that asks.
-        connection: u64,
-        /// The channel that asks.
-        channel: u16,
-        /// Echoed in the answer.
-        request: u64,
-    },
-    /// Answered like `Count`, once everything said to the queue before has taken effect. Does not
-    /// count as use of the queue (`x-expires`).
-    Barrier {
-        /// The connection that asks.
-        connection: u64,
-        /// The channel that asks.
-        channel: u16,
-        /// Echoed in the answer.
-        request: u64,
-    },
-    /// `queue.delete` with conditions: closes the queue if they hold.
-    Close {
-        /// The connection that asks.
-        connection: u64,
-        /// The channel that asks.
-        channel: u16,
-        /// Echoed in the answer.
-        request: u64,
-        /// Only if it has no consumers.
-        if_unused: bool,
-        /// Only if it has no ready messages.
-        if_empty: bool,
-    },
-}
-
-/// An event for a channel of this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ToChannel {
-    /// The queue has committed these publishes (ranges of sequence numbers), so they can be
-    /// confirmed.
-    Confirmed(QueueId, Vec<(u64, u64)>),
-    /// The queue will not take these publishes (ranges of sequence numbers), so they are nacked.
-    Refused(QueueId, Vec<(u64, u64)>),
-    /// These publishes (ranges of sequence numbers) were to change messages of a waiting room, and no
-    /// such message waits. They changed nothing.
-    Missed(QueueId, Vec<(u64, u64)>),
-    /// A delivery for a consumer.
-    Deliver {
-        /// The queue, needed for the acknowledgement.
-        queue: QueueId,
-        /// The consumer's number in this process.
-        consumer: u64,
-        /// The message's offset, needed for the acknowledgement.
-        offset: Offset,
-        /// No message below this offset is left in the queue.
-        floor: Offset,
-        /// Whether it may have been delivered before.
-        redelivered: bool,
-        /// For a link of another site: the number of the reservation (§4.9).
-        reservation: Option<Reservation>,
-        /// How often it was delivered and returned before, if the queue reports that
-        /// ([`Rules::counted`]).
-        count: Option<u32>,
-        /// The message.
-        message: Message,
-    },
-    /// Messages for a consumer of a stream.
-    Read {
-        /// The queue.
-        queue: QueueId,
-        /// The consumer's number in this process.
-        consumer: u64,
-        /// By ascending offset.
-        messages: Vec<(Offset, Message)>,
-    },
-    /// The result of `basic.consume`.
-    Consuming {
-        /// The consumer's number.
-        consumer: u64,
-        /// False if another consumer has the queue exclusively (error 403).
-        attached: bool,
-    },
-    /// The queue has applied a contended [`Share`], or its backlog has begun or ended.
-    Demand {
-        /// The consumer's number.
-        consumer: u64,
-        /// The limit of the share in force.
-        limit: u32,
-        /// Whether messages are waiting that the consumer could get with a larger share.
-        has_backlog: bool,
-    },
-    /// The broker has cancelled the consumer: its queue was deleted, or got another leader and the
-    /// consumer asked for that (`x-cancel-on-ha-failover`). Its unacknowledged messages are
-    /// returned.
-    Cancelled {
-        /// The consumer's number.
-        consumer: u64,
-    },
-    /// Answer to `basic.get`.
-    Got {
-        /// The get's number.
-        get: u64,
-        /// The queue.
-        queue: QueueId,
-        /// The delivery count, as in `Deliver`.
-        count: Option<u32>,
-        /// Offset, redelivered flag, message, and number of ready messages left; `None` if the
-        /// queue is empty.
-        found: Option<(Offset, bool, Message, u64)>,
-    },
-    /// Answer to purge.
-    Purged {
-        /// The number of the request.
-        request: u64,
-        /// How many messages were removed.
-        messages: u64,
-    },
-    /// Answer to `Count` and `Barrier`.
-    Counted {
-        /// The number of the request.
-        request: u64,
-        /// Ready messages.
-        ready: u64,
-        /// Consumers.
-        consumers: u32,
-    },
-    /// Answer to close.
-    Closed {
-        /// The number of the request.
-        request: u64,
-        /// Whether the queue is closed.
-        closing: Closing,
-    },
-    /// The queue was deleted while a consume, get, purge, count or close was waiting (error 404).
-    Gone {
-        /// The consumer's or get's number, or the request.
-        request: u64,
-    },
-}
-
 /// What a shard requests of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatalogRequest {
@@ -341,76 +159,6 @@ pub enum CatalogRequest {
     DeleteUnused(Arc<Assignment>),
 }
 
-/// A message that moves from its queue to an exchange, because it is dead or because its delay is
-/// over, or that leaves it otherwise and whose publisher wants to hear of that (`x-notify`). It
-/// stays in the queue, unavailable to consumers, until [`Input::Transferred`]. If it is only
-/// reported as [`Reason::Waiting`], nothing else happens to it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Transfer {
-    /// Its offset in the queue.
-    pub offset: Offset,
-    /// Why it moves.
-    pub reason: Reason,
-    /// How often it was delivered and returned.
-    pub count: u32,
-    /// The message.
-    pub message: Message,
-    /// Set if the transfer was deferred before.
-    pub resumption: Option<Box<Resumption>>,
-}
-
-/// Why a transfer cannot be completed now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Obstacle {
-    /// This target queue is full or unavailable.
-    Queue(QueueId),
-    /// The message has no route, or is too large for a target queue even when that is empty.
-    NoRoute,
-}
-
-/// How far a deferred transfer has come.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// The message itself has arrived, and only the notice for its publisher is left.
-    pub is_notice: bool,
-    /// The queues that have confirmed the message or have it in their backlog.
-    pub routed: Arc<[QueueId]>,
-}
-
-/// A transfer that the mover hands back to its leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Deferral {
-    /// The message.
-    pub offset: Offset,
-    /// At least one. The transfer is retried separately for each.
-    pub obstacles: Vec<Obstacle>,
-    /// Returned in the [`Resumption`].
-    pub progress: Progress,
-}
-
-/// Where the mover resumes a deferred transfer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resumption {
-    /// The obstacle that this attempt is for.
-    pub obstacle: Obstacle,
-    /// As in the [`Deferral`].
-    pub progress: Progress,
-    /// Whether the transfer has no other obstacle left.
-    pub is_last: bool,
-}
-
-/// What a leader tells the node's mover, which publishes such messages to their exchange.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Transfers {
-    /// Move these messages. Their number and size are bounded by `Settings`; they are in queue
-    /// order for each reason.
-    Move(Epoch, Vec<Transfer>),
-    /// The backlog for this target queue is cleared, so new messages may be published to it again.
-    Unblocked(QueueId),
-    /// This process no longer leads the queue, so forget its transfers.
-    Over,
-}
-
 /// A read of a queue's own log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
@@ -433,173 +181,6 @@ pub struct Scheduled {
     pub offset: u64,
     /// An entry of the log, at or before the one that holds it.
     pub entry: Index,
-}
-
-/// A queue as one shard sees it, for status.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueStatus {
-    /// The queue.
-    pub queue: QueueId,
-    /// Whether this process leads it.
-    pub leading: bool,
-    /// `running`, or why it is not: a word and a sentence.
-    pub state: (&'static str, String),
-    /// Ready messages on the leader; live messages elsewhere.
-    pub ready: u64,
-    /// Delivered and unacknowledged.
-    pub unacked: u64,
-    /// Bytes of all messages. The size of a long backlog from before this process led is estimated.
-    pub bytes: u64,
-    /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
-    pub deferred: u64,
-    /// Consumers on all nodes.
-    pub consumers: u32,
-    /// Consumers are waiting and no message is ready (leader only).
-    pub wanting: bool,
-    /// Leader only: the exclusive or the single active consumer.
-    pub sole_consumer: Option<Box<SoleConsumer>>,
-    /// Leader only: the property `timestamp` of the next message, once that has been read.
-    pub head_timestamp: Option<u64>,
-    /// Leader only: the other sites that share the queue.
-    pub sites: Vec<SiteStatus>,
-    /// Last index, durable index and commit index here.
-    pub log: (u64, u64, u64),
-    /// The last entry that the checkpoint covers and the log no longer holds.
-    pub checkpoint: u64,
-    /// The part of the copy here that cannot be read (§5.4).
-    pub damage: Option<Damage>,
-    /// Leader only: the mirrors that are neither in sync nor trailing.
-    pub lagging: Vec<Lagging>,
-    /// Leader only: how far each trailing mirror is behind what is confirmed (§4.2).
-    pub lags: Vec<(NodeId, Lag)>,
-    /// Message counts since this process became the leader.
-    pub totals: Totals,
-}
-
-/// The only consumer of a queue that gets messages.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SoleConsumer {
-    /// Which one it is.
-    pub key: ConsumerKey,
-    /// Its tag.
-    pub tag: String,
-    /// Whether it has asked for that. Otherwise it is the single active consumer.
-    pub is_exclusive: bool,
-}
-
-/// Messages of a queue, counted by its leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Totals {
-    /// Accepted from publishers.
-    pub published: u64,
-    /// Delivered to consumers or fetched by `basic.get`.
-    pub delivered: u64,
-    /// Removed for any reason.
-    pub settled: u64,
-    /// Delivered to consumers with `no-ack`.
-    pub delivered_no_ack: u64,
-    /// Fetched by `basic.get`.
-    pub got: u64,
-    /// Calls of `basic.get` that found the queue empty.
-    pub got_nothing: u64,
-    /// Delivered with the redelivered flag.
-    pub redelivered: u64,
-    /// Acknowledged by clients.
-    pub acked: u64,
-    /// Dropped without reaching another queue, in the order of [`Discard::ALL`].
-    pub discarded: [u64; Discard::ALL.len()],
-}
-
-impl Totals {
-    pub(crate) fn discard(&mut self, why: Discard, messages: u64) {
-        self.discarded[why as usize] += messages;
-    }
-}
-
-/// Why the broker dropped a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Discard {
-    /// Its time to live, or a stream's maximum age, was over.
-    Expired,
-    /// The queue or stream exceeded a length limit.
-    MaxLength,
-    /// It was returned more often than the delivery limit allows.
-    DeliveryLimit,
-    /// A client rejected it without requeue.
-    Rejected,
-    /// It was a dead letter or a delayed message, and had no route.
-    Unroutable,
-    /// It was a dead letter whose only routes formed a cycle without a rejection.
-    Cycle,
-    /// Its deduplication key was known.
-    Duplicate,
-}
-
-impl Discard {
-    /// All reasons, in the order of declaration.
-    pub const ALL: [Self; 7] = [
-        Self::Expired,
-        Self::MaxLength,
-        Self::DeliveryLimit,
-        Self::Rejected,
-        Self::Unroutable,
-        Self::Cycle,
-        Self::Duplicate,
-    ];
-
-    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is
-    /// not dead.
-    #[must_use]
-    pub fn of(reason: Reason) -> Option<Self> {
-        match reason {
-            Reason::Expired => Some(Self::Expired),
-            Reason::MaxLength => Some(Self::MaxLength),
-            Reason::DeliveryLimit => Some(Self::DeliveryLimit),
-            Reason::Rejected => Some(Self::Rejected),
-            Reason::Due | Reason::Acknowledged | Reason::Purged | Reason::Waiting => None,
-        }
-    }
-
-    /// The name in metrics and in the HTTP API.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Expired => "expired",
-            Self::MaxLength => "maxlen",
-            Self::DeliveryLimit => "delivery_limit",
-            Self::Rejected => "rejected",
-            Self::Unroutable => "unroutable",
-            Self::Cycle => "cycle",
-            Self::Duplicate => "duplicate",
-        }
-    }
-}
-
-/// A mirror that is not in sync.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lagging {
-    /// The mirror's node.
-    pub node: NodeId,
-    /// What its leader is doing about it: a word and a sentence.
-    pub state: (&'static str, String),
-    /// The last entry that it is known to have on disk; compare [`QueueStatus::log`].
-    pub durable: u64,
-}
-
-impl Lagging {
-    /// The word in `state` for a copy that waits for an operator (§5.3).
-    pub const WAITS: &'static str = "unsynchronised";
-}
-
-/// Another site that shares a queue (§4.9).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SiteStatus {
-    /// Its name.
-    pub site: String,
-    /// Messages reserved for it.
-    pub reserved: u64,
-    /// Whether a link of the site is attached.
-    pub linked: bool,
 }
 
 /// Something that happened to messages of a queue whose policy traces them.

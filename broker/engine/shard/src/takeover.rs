@@ -128,7 +128,7 @@ mod tests {
             boots: &FxHashMap::default(),
             links: &FxHashMap::default(),
             lost: &BTreeSet::new(),
-            settings: &crate::Settings::default(),
+            settings: &crate::Settings::new(warren_convert::amqp091::BARE),
         };
         Takeover::new(&assignment, &cluster, Index(0), 0).predecessor_over(Moment(0))
     }

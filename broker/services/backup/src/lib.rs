@@ -16,7 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
-use warren_replication::types::{NodeId, QueueId, RemoteQueue};
+use warren_message::RemoteQueue;
+use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, Cluster, PeerError};
 
 pub use error::{BackupError, ReadError};

@@ -9,12 +9,12 @@ use warren_broker::backup::{Record, Saved, decode, take};
 use warren_broker::local_channel::{LocalChannel, Outcome};
 use warren_broker::ports::Broker;
 use warren_catalog::State;
+use warren_convert::amqp091::{delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
-use warren_replication::message::{Message, marked};
+use warren_message::{Message, Origin, RemoteQueue};
 use warren_replication::ranges::RangeSet;
-use warren_replication::types::{Offset, QueueId, RemoteQueue};
-use warren_shard::{delay, origin};
+use warren_replication::types::{Offset, QueueId};
 
 use crate::error::BackupError;
 use crate::{Backups, Peers};
@@ -58,7 +58,7 @@ pub type RestoredRanges = Option<Vec<(u64, u64)>>;
 impl RestoreRequest {
     /// The saved queue, as leaders record it.
     fn source(&self) -> RemoteQueue {
-        origin::queue(self.cluster, &self.vhost, &self.name, self.queue)
+        RemoteQueue::new(self.cluster, &self.vhost, &self.name, self.queue.0)
     }
 
     fn target(&self, catalog: &State) -> Result<Target, BackupError> {
@@ -175,8 +175,12 @@ impl Restore {
     /// The message with its position and its remaining delay.
     fn addressed(&self, Saved { offset, time, message }: Saved) -> Message {
         let message = if self.target.is_room { delayed(message, time) } else { message };
-        let with_place = origin::mark(&self.source, &message.properties, offset, Offset(0));
-        let properties = if message.is_marked() { marked(&with_place) } else { with_place };
+        if let Some(mut envelope) = message.envelope.decode() {
+            envelope.annotations.sender.origin = Some(Origin { queue: self.source, sequence: offset.0 + 1, floor: 1 });
+            return Message { envelope: envelope.encode(), ..message };
+        }
+        let with_position = origin::write(&self.source, &message.properties, offset.0, 0);
+        let properties = if mark::is_set(&message.properties) { mark::set(&with_position) } else { with_position };
         Message { properties, ..message }
     }
 

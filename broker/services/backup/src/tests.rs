@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_replication::types::{NodeId, QueueId, RemoteQueue};
+use warren_message::RemoteQueue;
+use warren_replication::types::{NodeId, QueueId};
 use warren_service::testing::FakeCluster;
 use warren_service::{BoxFuture, PeerError};
 

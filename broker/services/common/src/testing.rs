@@ -63,6 +63,7 @@ pub fn status(queue: QueueId) -> QueueStatus {
         lags: Vec::new(),
         deferred: 0,
         totals: Totals::default(),
+        inherited: Totals::default(),
     }
 }
 

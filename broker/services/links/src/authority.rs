@@ -9,7 +9,7 @@ use warren_amqp::uri::Uri;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::{Access, OperationError};
 use warren_catalog::{State, Verb};
-use warren_shard::notify;
+use warren_convert::amqp091::notify;
 
 use super::plan::{From, LinkPlan, QueuePlan, To};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
 use warren_broker::identity::is_warren;
 use warren_broker::routing::copies;
-use warren_shard::{notify, origin};
+use warren_convert::amqp091::{notify, origin};
 
 /// Header that lists where a federated message has been, latest first.
 pub(super) const RECEIVED_FROM: &str = "x-received-from";

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::Properties;
 use warren_amqp_client::Turn;
-use warren_shard::origin;
+use warren_convert::amqp091::origin;
 
 use super::backoff;
 use super::connector::Connector;

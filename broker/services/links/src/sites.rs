@@ -2,7 +2,7 @@
 //! site. `warren_broker::sites` is what clients and operators see of sites.
 //!
 //! At each other site a link queue holds the messages that this site has not taken yet. A message
-//! is identified by its place in that queue (`warren_shard::origin`), so it arrives exactly once,
+//! is identified by its place in that queue (`warren_convert::amqp091::origin`), so it arrives exactly once,
 //! whatever fails in between (§4.8). Messages that came over such a link are not put into the
 //! link queues here, since every site copies from every other directly.
 //!
@@ -14,8 +14,8 @@ use warren_amqp::{FieldTable, Value};
 use warren_broker::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
+use warren_convert::amqp091::origin;
 use warren_policy::{Credentials, Site, Sites};
-use warren_shard::origin;
 
 use super::connector::Connector;
 use super::error::{LinkError, PlanError};

@@ -82,7 +82,7 @@ struct Readings {
 /// A queue at the last reading.
 #[derive(Clone, Copy, Default)]
 struct Reading {
-    /// Totals since this process leads it, and their rates.
+    /// Its counters, and their rates.
     totals: [u64; COUNTERS],
     rates: [f64; COUNTERS],
     discarded: [u64; Discard::ALL.len()],
@@ -91,6 +91,12 @@ struct Reading {
     growth: [f64; 2],
     /// `Readings::sampled` at its last activity.
     busy: Option<u64>,
+}
+
+/// What this node has added to a counter since its last reading. Other leaders counted the `inherited` part. A
+/// counter is below its last reading only if it has restarted.
+fn increase(now: u64, last: u64, inherited: u64) -> u64 {
+    now.saturating_sub(if last <= now { last.max(inherited) } else { inherited })
 }
 
 impl Sampler {
@@ -149,17 +155,13 @@ impl Sampler {
             let totals = counters(&status.totals);
             let lengths = [status.ready, status.unacked];
             let before = readings.queues.get(&status.queue).copied();
-            // Totals restart with each epoch: if one is lower than before, all of it is new.
-            let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| match before {
-                Some(Reading { totals: before, .. }) if before[nth] <= totals[nth] => totals[nth] - before[nth],
-                _ => totals[nth],
-            });
+            let (inherited, last) = (counters(&status.inherited), before.unwrap_or_default().totals);
+            let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| increase(totals[nth], last[nth], inherited[nth]));
             let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
             let before = before.unwrap_or_default();
             let discarded = status.totals.discarded;
-            for (total, (now, before)) in readings.discarded.iter_mut().zip(discarded.into_iter().zip(before.discarded))
-            {
-                *total += now.checked_sub(before).unwrap_or(now);
+            for (nth, total) in readings.discarded.iter_mut().enumerate() {
+                *total += increase(discarded[nth], before.discarded[nth], status.inherited.discarded[nth]);
             }
             let mut busy = before.busy;
             if fresh.iter().any(|count| *count > 0) {
@@ -377,6 +379,11 @@ mod tests {
         assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);
         sampler.observe(&cluster, &[], start + Duration::from_secs(15));
         assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);
+        let counted = |published| Totals { published, ..Totals::default() };
+        let back = QueueStatus { totals: counted(1_003), inherited: counted(1_000), ..status(QueueId(1)) };
+        sampler.observe(&cluster, &[back], start + Duration::from_secs(20));
+        assert_eq!(sampler.stats(QueueId(1)).published.count, 1_003);
+        assert_eq!(sampler.totals()[QueueType::Classic as usize][0], 27, "other leaders counted the rest");
     }
 
     #[tokio::test]

@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use warren_broker::backup::{Record, decode, take};
-use warren_replication::message::Message;
+use warren_message::{Message, RemoteQueue};
 use warren_replication::types::{Offset, QueueId};
-use warren_shard::origin;
 use warren_shard::standby::{Contents, Update};
 
 use crate::error::StandbyError;
@@ -78,8 +77,8 @@ impl Round<'_> {
             let Some(original) = original else { continue };
             match contents.source {
                 // It was deleted there and declared again.
-                Some(source) if source.queue < original.queue => replaced.push(queue),
-                Some(source) if source.queue > original.queue => {}
+                Some(source) if source.queue < original.queue.0 => replaced.push(queue),
+                Some(source) if source.queue > original.queue.0 => {}
                 _ => updated.extend(self.update(queue, contents, copy, original)?.then_some((queue, 0))),
             }
         }
@@ -119,7 +118,7 @@ impl Round<'_> {
         if !messages.is_empty() {
             self.served.get_or_insert(queue);
         }
-        let source = origin::queue(self.pair.other.site.number, &copy.vhost, &copy.name, original.queue);
+        let source = RemoteQueue::new(self.pair.other.site.number, &copy.vhost, &copy.name, original.queue.0);
         self.pair.service.replicas.follow(queue, Update { source, messages, settled });
         Ok(true)
     }

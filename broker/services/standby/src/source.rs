@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_backup::find_queue;
 use warren_broker::backup::{Record, Saved};
+use warren_convert::amqp091::delay;
 use warren_membership::clock;
+use warren_message::{Message, ScheduleCommand};
 use warren_replication::types::{NodeId, QueueId};
-use warren_shard::order;
+use warren_shard::schedule::StoredCommand;
 use warren_shard::standby::Contents;
 
 use crate::Standby;
@@ -141,12 +143,28 @@ async fn read_local(service: &Standby, wanted: Vec<QueueRequest>) -> Option<Vec<
     reading.await.ok()
 }
 
+/// A message or a command of a delay queue, changed so that it is due at the same time if the standby stores it
+/// `age` milliseconds later.
+fn aged(message: Message, age: u64) -> Message {
+    let rest = |delay: u32| u64::from(delay).saturating_sub(age);
+    match StoredCommand::read(&message) {
+        Some(StoredCommand { command: ScheduleCommand::Move(delay), targets }) => {
+            StoredCommand { command: ScheduleCommand::Move(rest(delay).max(1) as u32), targets }.write()
+        }
+        Some(_) => message,
+        None => {
+            let delay = delay::of(&message);
+            delay::set(message, rest(delay))
+        }
+    }
+}
+
 fn read(replicas: &dyn Replicas, wanted: QueueRequest, contents: &Contents, budget: &mut usize) -> Original {
     let QueueRequest { queue, from, has_room, is_room } = wanted;
     let (mut messages, now) = (BytesMut::new(), clock::wall());
     if has_room {
         for Saved { offset, time, message } in replicas.read_live(queue, contents, from, budget) {
-            let message = if is_room { order::aged(message, now.saturating_sub(time)) } else { message };
+            let message = if is_room { aged(message, now.saturating_sub(time)) } else { message };
             Record::Message(Saved { offset, time, message }).encode(&mut messages);
         }
     }

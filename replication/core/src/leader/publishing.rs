@@ -1,18 +1,28 @@
-//! Which published messages a leader accepts, and which it refuses (§4.8).
+//! Which published messages a leader accepts, and which it refuses (§4.8, §4.10).
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use warren_message::{Message, Origin, Sender};
 
 use super::Leader;
-use crate::message::Message;
+use crate::keys::Key;
 use crate::mutation::{self, Mutation};
+use crate::notes::Note;
+use crate::producers::Verdict;
 use crate::record;
 use crate::replica_state::ReplicaState;
-use crate::session::{Sequence, SessionTable};
-use crate::step::{Action, Origin, Terms};
-use crate::types::Session;
+use crate::session::{Sequence, Taken};
+use crate::step::{Action, Terms};
+use crate::types::{Confirm, Offset, Session, SessionKind};
 
 impl Terms {
     /// Reserves room for the message. If there is none, returns whether the refused message is
     /// kept.
     fn refuse(&mut self, message: &Message) -> Option<bool> {
+        if self.refuses_batches && message.span() > 1 {
+            return Some(false);
+        }
         let (messages, bytes) = self.room.as_mut()?;
         let body = message.body.len() as u64;
         if *messages > 0 && *bytes >= body {
@@ -24,102 +34,143 @@ impl Terms {
     }
 }
 
-/// Whether the message from this place was taken before.
-fn has_arrived(origin: &Origin, appended: &mut SessionTable) -> bool {
-    // The order says nothing here: a message that was first refused or routed elsewhere may still
-    // arrive after later ones.
-    let known = appended.enter_origin(origin.queue, origin.floor).look_up(origin.sequence);
-    matches!(known, Sequence::Taken | Sequence::Settled)
+/// The publishes of one proposal while they are being decided.
+struct Intake {
+    session: Session,
+    floor: u64,
+    terms: Terms,
+    /// The session's entry, moved out of the table because that is also needed for origins.
+    taken: Taken,
+    keys: Vec<(Key, u64)>,
+    arrivals: Vec<Origin>,
+    producers: BTreeSet<Bytes>,
 }
 
 impl Leader {
     /// Takes each sequence number once, in the order in which they were sent (§4.8).
     pub(super) fn publish(
         &mut self,
-        (session, floor, prev): (Session, u64, u64),
+        (session, floor, mut prev): (Session, u64, u64),
         messages: Vec<(u64, Message)>,
-        mut terms: Option<Terms>,
+        terms: Terms,
         state: &ReplicaState,
         out: &mut Vec<Action>,
     ) {
-        // Moved out of the table, which is also needed for origins meanwhile, and put back at the
-        // end.
-        let mut taken = std::mem::take(self.appended.enter(session, floor));
-        let mut prev = prev;
-        let mut confirmed = Vec::new();
-        let mut refused = Vec::new();
-        let mut again = None;
-        let mut taken_keys = Vec::new();
-        let mut arrivals = Vec::new();
-        let time = state.wall.max(state.log.time());
+        let taken = std::mem::take(self.appended.enter(session, floor));
+        let mut intake =
+            Intake { session, floor, terms, taken, keys: Vec::new(), arrivals: Vec::new(), producers: BTreeSet::new() };
+        let (mut confirmed, mut refused, mut again) = (Vec::new(), Vec::new(), None);
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
-            match taken.look_up(sequence) {
+            let last = sequence.saturating_add(message.span() - 1);
+            match intake.taken.look_up(sequence) {
                 // Below the floor: nobody waits for an answer.
                 Sequence::Settled => {}
                 Sequence::Taken => {
                     // If it is not committed yet, it is confirmed with its entry.
                     let committed = state.queue_state.sessions().get(&session);
                     if committed.is_some_and(|c| matches!(c.look_up(sequence), Sequence::Taken | Sequence::Settled)) {
-                        record::push_run(&mut confirmed, sequence);
+                        let producer = intake.terms.senders.get(nth).and_then(|sender| sender.producer.as_ref());
+                        let offset = match producer.map(|producer| self.producers.judge(producer, message.span())) {
+                            Some(Verdict::Repeated(offset)) => offset,
+                            _ => None,
+                        };
+                        Confirm { first: sequence, last, offset }.append_to(&mut confirmed);
                     }
                 }
-                Sequence::Refused => record::push_run(&mut refused, sequence),
-                Sequence::New if prev > taken.highest() && !mutation::on(Mutation::IgnorePredecessor) => {
-                    again = Some(taken.highest() + 1);
+                Sequence::Refused => record::push_runs(&mut refused, (sequence, last)),
+                Sequence::New if prev > intake.taken.highest() && !mutation::on(Mutation::IgnorePredecessor) => {
+                    again = Some(intake.taken.highest() + 1);
                     break;
                 }
                 Sequence::New => {
                     self.builder.await_publisher(floor, prev);
-                    let mut terms = terms.as_mut();
-                    let keys = terms.as_mut().and_then(|terms| terms.keys.get_mut(nth));
-                    let keys = keys.map(std::mem::take).unwrap_or_default();
-                    // Messages that come back from a backup were all in the queue, whatever their keys.
-                    let known = |(key, _): &(_, u64)| {
-                        let is_released = terms.as_ref().is_some_and(|terms| terms.released.contains(key));
-                        let is_committed = !is_released && state.queue_state.keys().holds(*key, time);
-                        !session.restores() && (is_committed || self.keys.holds(*key, time))
-                    };
-                    let origin = terms.as_ref().and_then(|terms| terms.origins.get(nth).copied().flatten());
-                    let arrived = origin.is_some_and(|origin| has_arrived(&origin, &mut self.appended));
-                    if arrived || keys.iter().any(known) {
-                        taken.take(sequence, sequence);
-                        self.builder.duplicate(session, floor, sequence);
-                    } else if let Some(keep) = terms.and_then(|terms| terms.refuse(&message)) {
-                        taken.refuse(sequence);
-                        self.builder.refuse(session, floor, sequence, keep.then_some(message));
-                    } else {
-                        taken.take(sequence, sequence);
-                        for (key, window) in keys {
-                            let until = time.saturating_add(window);
-                            self.keys.insert(key, until);
-                            taken_keys.push((key, until));
-                        }
-                        if let Some(Origin { queue, sequence, floor }) = origin {
-                            self.appended.arrived(queue, floor, &[(sequence, sequence)]);
-                            arrivals.push((queue, sequence, floor));
-                        }
-                        self.builder.publish(session, floor, sequence, message);
-                    }
+                    self.decide(&mut intake, nth, (sequence, last), message, state);
                 }
             }
-            prev = sequence;
+            prev = last;
         }
-        *self.appended.enter(session, floor) = taken;
-        // These records go into the entry that holds the messages, so that both are kept or neither
-        // is.
-        arrivals.sort_unstable();
-        for (queue, sequence, floor) in arrivals {
-            self.builder.arrived(queue, floor, sequence);
-        }
-        if !taken_keys.is_empty() {
-            let most = terms.map_or(0, |terms| terms.most_keys);
-            self.builder.keys(taken_keys, most);
-        }
+        self.record_identities(intake);
         if !confirmed.is_empty() || !refused.is_empty() {
             out.push(Action::Repeated { session, confirmed, refused });
         }
         if let Some(from) = again {
             out.push(Action::Again { session, from });
+        }
+    }
+
+    /// Accepts or refuses the `nth` message of a proposal, which this session has not sent before.
+    #[inline]
+    fn decide(&mut self, intake: &mut Intake, nth: usize, run: (u64, u64), message: Message, state: &ReplicaState) {
+        let Intake { session, floor, ref mut terms, ref mut taken, .. } = *intake;
+        let (span, time) = (message.span(), state.wall.max(state.log.time()));
+        let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
+        let Sender { origin, producer } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
+        // Messages that come back from a backup were all in the queue, whatever their keys.
+        let is_known = |(key, _): &(Key, u64)| {
+            let is_committed = !terms.released.contains(key) && state.queue_state.keys().holds(*key, time);
+            session.kind != SessionKind::Restore && (is_committed || self.keys.holds(*key, time))
+        };
+        let is_duplicate = keys.iter().any(is_known);
+        let verdict = match &producer {
+            _ if origin.is_some_and(|origin| self.has_arrived(&origin)) => Verdict::Repeated(None),
+            Some(producer) => self.producers.judge(producer, span),
+            None => Verdict::New,
+        };
+        let refusal = match verdict {
+            Verdict::New if !is_duplicate => terms.refuse(&message),
+            Verdict::Refused => Some(false),
+            _ => None,
+        };
+        if let Some(keep) = refusal {
+            taken.refuse(run.1);
+            return self.builder.refuse(session, floor, run, keep.then_some(message));
+        }
+        taken.take(run.0, run.1);
+        if let Verdict::Repeated(offset) = verdict {
+            return self.builder.duplicate(session, floor, run, offset);
+        }
+        self.counters.published += span;
+        if is_duplicate {
+            self.counters.duplicates += span;
+            return self.builder.duplicate(session, floor, run, None);
+        }
+        for (key, window) in keys {
+            let until = time.saturating_add(window);
+            self.keys.insert(key, until);
+            intake.keys.push((key, until));
+        }
+        if let Some(origin) = origin {
+            self.appended.arrived(origin.queue, origin.floor, &[(origin.sequence, origin.sequence)]);
+            intake.arrivals.push(origin);
+        }
+        if let Some(producer) = producer {
+            let offset = Offset(state.log.next_offset().0 + self.builder.offsets);
+            intake.producers.extend(self.producers.record(&producer, span, offset));
+            intake.producers.insert(producer.name);
+        }
+        self.builder.publish(session, floor, run, message);
+    }
+
+    /// Whether the message from this position was taken before. The order says nothing here: a message that
+    /// was first refused or routed elsewhere may still arrive after later ones.
+    fn has_arrived(&mut self, origin: &Origin) -> bool {
+        let known = self.appended.enter_origin(origin.queue, origin.floor).look_up(origin.sequence);
+        matches!(known, Sequence::Taken | Sequence::Settled)
+    }
+
+    /// Adds origins, keys and producers to the entry that holds their messages, so that both are kept or
+    /// neither is.
+    fn record_identities(&mut self, intake: Intake) {
+        let Intake { session, floor, terms, taken, keys, mut arrivals, producers } = intake;
+        *self.appended.enter(session, floor) = taken;
+        arrivals.sort_unstable();
+        for Origin { queue, sequence, floor } in arrivals {
+            self.builder.arrived(queue, floor, sequence);
+        }
+        self.builder.keys(keys, terms.most_keys);
+        for name in producers {
+            let state = self.producers.get(&name).cloned();
+            self.builder.note(Note::Producer { name: Bytes::copy_from_slice(&name), state });
         }
     }
 }

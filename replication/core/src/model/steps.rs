@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::bound::Bound;
 use super::state::{InFlight, LATER, Link, NOW, Promise, QUEUE, Shared, State, settings};
-use crate::message::{Message, MirrorMessage, SettleReason};
+use crate::message::{MirrorMessage, SettleReason};
 use crate::replica::Replica;
 use crate::sim::catalog::Catalog;
 use crate::sim::disk::Disk;
@@ -13,6 +13,7 @@ use crate::sim::oracle::Allowed;
 use crate::sim::publisher::body;
 use crate::step::{Action, Event, Proposal};
 use crate::types::{Boot, Clock, Epoch, Incarnation, LogEnd, NodeId, Offset, Process, Session};
+use warren_message::Message;
 
 /// One step. The loss of a message needs none: the message never arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl fmt::Display for Step {
 
 fn session() -> Session {
     let process = Process { node: NodeId(77), incarnation: Incarnation(1), boot: Boot(1) };
-    Session { process, connection: 1, channel: 1, opened: 0 }
+    Session::new(process, 1, 1, 0)
 }
 
 impl State {
@@ -314,7 +315,7 @@ impl State {
                 }
                 Action::Repeated { session, confirmed, .. } => {
                     let oracle = self.oracle.clone();
-                    for sequence in confirmed.iter().flat_map(|&(first, last)| first..=last) {
+                    for sequence in confirmed.iter().flat_map(|confirm| confirm.first..=confirm.last) {
                         if !oracle.has_committed(session, sequence) {
                             self.violate(Promise::Committed, format!("{sequence} is confirmed and not committed"));
                         }

@@ -9,8 +9,9 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_message::block;
 
-use super::{COMPACTED, Entry, FIXED, Head, KIND, LENGTHS, Lengths, RecordError, check, messages};
+use super::{Entry, FIXED, Head, KIND, RecordError, check, messages};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::ranges::RangeSet;
 
@@ -39,32 +40,29 @@ pub(super) fn left(entry: &Bytes, records: usize, messages: u32) -> Result<(Vec<
 /// [`RecordError`]: the bytes are not a whole entry of a known format.
 pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordError> {
     let head = Head::read(entry)?;
-    let table = entry.get(head.table..head.payload).ok_or(Malformed("cut short"))?;
     let mut stays: Vec<(u32, u32)> = Vec::new();
-    let mut parts: Vec<(&[u8], Range<usize>)> = Vec::new();
-    let (mut at, mut dropped) = (head.payload, 0);
-    for (nth, lengths) in head.stored().zip(table.chunks_exact(LENGTHS)) {
-        let end = at.saturating_add(Lengths::read(lengths)?.total());
-        if live.contains(head.first_offset.0.saturating_add(u64::from(nth))) {
-            match stays.last_mut() {
-                Some((first, count)) if *first + *count == nth => *count += 1,
-                _ => stays.push((nth, 1)),
-            }
-            parts.push((lengths, at..end));
-        } else {
-            dropped += LENGTHS + (end - at);
+    let (mut kept, mut drops) = (Vec::new(), false);
+    head.rows(entry, |nth, row| {
+        let offset = head.first_offset.0.saturating_add(u64::from(nth));
+        // A batch stays whole while any of its messages is live.
+        if live.first_from(offset).is_none_or(|first| first - offset >= u64::from(row.span())) {
+            drops = true;
+            return;
         }
-        at = end;
-    }
-    if at > entry.len() {
-        return Err(RecordError::Malformed("cut short"));
-    }
-    if dropped == 0 || dropped * 4 < entry.len() {
+        match stays.last_mut() {
+            Some((first, count)) if *first + *count == nth => *count += row.span(),
+            _ => stays.push((nth, row.span())),
+        }
+        kept.push(row.message(entry));
+    })?;
+    let bodies: usize = kept.iter().map(|message| message.body.len()).sum();
+    let saves_enough = |size: usize| size * 4 <= entry.len() * 3;
+    if !drops || !saves_enough(head.records + bodies) {
         return Ok(None);
     }
-    let mut out = BytesMut::with_capacity(entry.len() - dropped + 16);
+    let mut out = BytesMut::with_capacity(head.records + kept.iter().map(block::max_size).sum::<usize>() + 16);
     out.put_slice(entry.get(..head.records).ok_or(Malformed("cut short"))?);
-    out[KIND] = COMPACTED;
+    out[KIND] = head.layout.code(true);
     out.put_varint(stays.len() as u64);
     let mut end = 0;
     for (first, count) in stays {
@@ -72,11 +70,9 @@ pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordEr
         out.put_varint(u64::from(count));
         end = first + count;
     }
-    for (lengths, _) in &parts {
-        out.put_slice(lengths);
-    }
-    for (_, part) in parts {
-        out.put_slice(entry.get(part).ok_or(Malformed("cut short"))?);
+    head.layout.write(&kept, &mut out);
+    if !saves_enough(out.len()) {
+        return Ok(None);
     }
     let crc = crc32c::crc32c(&out[KIND..]).to_le_bytes();
     out[..KIND].copy_from_slice(&crc);
@@ -126,15 +122,19 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::single_range_in_vec_init)]
 
     use proptest::prelude::*;
+    use warren_message::Message;
 
     use super::*;
-    use crate::message::Message;
-    use crate::record::{Record, offsets, position, time, weights};
+    use crate::record::{Layout, Record, offsets, position, time, weights};
     use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, Session};
 
     fn entry(bodies: &[usize]) -> Bytes {
+        entry_in(Layout::Table, bodies)
+    }
+
+    fn entry_in(layout: Layout, bodies: &[usize]) -> Bytes {
         let process = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
-        let session = Session { process, connection: 4, channel: 5, opened: 6 };
+        let session = Session::new(process, 4, 5, 6);
         let messages: Vec<Message> = (0u8..)
             .zip(bodies)
             .map(|(nth, length)| Message {
@@ -149,7 +149,7 @@ mod tests {
             0 => vec![Record::Watermark(Offset(9))],
             _ => vec![Record::Publish { session, floor: 7, runs: vec![(8, last)] }],
         };
-        Entry::encode(Position { epoch: Epoch(3), index: Index(9) }, Offset(100), 55, &records, &messages)
+        Entry::encode(layout, Position { epoch: Epoch(3), index: Index(9) }, Offset(100), 55, &records, &messages)
     }
 
     proptest! {
@@ -159,8 +159,9 @@ mod tests {
         fn a_compacted_entry_keeps_everything_but_what_is_settled(
             bodies in proptest::collection::vec(0usize..300, 0..12),
             settled in proptest::collection::vec((95u64..115, 0u64..8), 0..4),
+            layout in prop_oneof![Just(Layout::Table), Just(Layout::Block)],
         ) {
-            let original = entry(&bodies);
+            let original = entry_in(layout, &bodies);
             let mut live = RangeSet::new();
             live.insert(0..1_000);
             let mut now = original.clone();

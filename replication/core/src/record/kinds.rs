@@ -2,13 +2,14 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use warren_message::RemoteQueue;
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::keys::Key;
 use crate::message::SettleReason;
 use crate::notes::Note;
 use crate::reserved::{put_site, site};
-use crate::types::{Offset, Process, RemoteQueue, Session};
+use crate::types::{Offset, Process, Session};
 
 /// One record of an entry (§3). Idempotent: a settle or return of an offset
 /// that is not live does nothing.
@@ -35,9 +36,11 @@ pub enum Record {
         /// dead-lettered.
         kept: bool,
     },
-    /// The queue had messages with the same de-duplication keys already. These publishes are
-    /// confirmed, and nothing else happens.
+    /// The queue already had these messages, by their deduplication key, origin or named producer. The
+    /// publishes are confirmed, and nothing else happens.
     Duplicate {
+        /// The offset of the first original, if a named producer repeats it. Only in storage format 3.
+        offset: Option<Offset>,
         /// The publisher's session.
         session: Session,
         /// Nothing below it will be sent again.
@@ -121,6 +124,7 @@ const UNCLEAN_START: u8 = 10;
 const RESERVE: u8 = 11;
 const RECLAIM: u8 = 12;
 const NOTE: u8 = 13;
+const DUPLICATE_OF: u8 = 14;
 
 impl Record {
     pub(super) fn encode(&self, out: &mut BytesMut) {
@@ -138,8 +142,9 @@ impl Record {
                 put_runs(out, runs);
                 out.put_u8(u8::from(*kept));
             }
-            Self::Duplicate { session, floor, runs } => {
-                out.put_u8(DUPLICATE);
+            Self::Duplicate { offset, session, floor, runs } => {
+                out.put_u8(if offset.is_some() { DUPLICATE_OF } else { DUPLICATE });
+                offset.iter().for_each(|offset| out.put_varint(offset.0));
                 out.put_session(session);
                 out.put_varint(*floor);
                 put_runs(out, runs);
@@ -217,10 +222,16 @@ impl Record {
             DUPLICATE => {
                 let (sender, floor, runs) = (from.sender()?, from.varint()?, runs(from)?);
                 match sender {
-                    Sender::Session(session) => Self::Duplicate { session, floor, runs },
+                    Sender::Session(session) => Self::Duplicate { offset: None, session, floor, runs },
                     Sender::RemoteQueue(queue) => Self::Arrived { queue, floor, runs },
                 }
             }
+            DUPLICATE_OF => Self::Duplicate {
+                offset: Some(Offset(from.varint()?)),
+                session: from.session()?,
+                floor: from.varint()?,
+                runs: runs(from)?,
+            },
             KEYS => {
                 let most = u32::try_from(from.varint()?).map_err(|_| Malformed("count too large"))?;
                 let count = from.count(17)?;
@@ -281,9 +292,14 @@ fn runs(from: &mut Reader<'_>) -> Result<Vec<(u64, u64)>, Malformed> {
 
 /// Appends a number to the runs. It extends the last run if it follows directly.
 pub(crate) fn push_run(runs: &mut Vec<(u64, u64)>, value: u64) {
+    push_runs(runs, (value, value));
+}
+
+/// The same for an inclusive range.
+pub(crate) fn push_runs(runs: &mut Vec<(u64, u64)>, (first, last): (u64, u64)) {
     match runs.last_mut() {
-        Some((_, last)) if *last + 1 == value => *last = value,
-        _ => runs.push((value, value)),
+        Some((_, end)) if *end + 1 == first => *end = last,
+        _ => runs.push((first, last)),
     }
 }
 

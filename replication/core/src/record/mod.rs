@@ -5,46 +5,44 @@
 //!
 //! ```text
 //!  0 crc32c of all that follows     u32
-//!  4 format, 2, or 3 if compacted      u8
+//!  4 layout: 2 table, 4 block       u8, plus 1 if compacted
 //!  5 epoch, index, first offset     u64 each
-//! 29 messages                       u32
+//! 29 number of offsets              u32
 //! 33 length of the records          u32
 //! 37 time                           u64, milliseconds since 1970
 //! 45 marks                          u8
 //! 46 records                        without any message in them
 //!    if compacted: which messages are left
-//!    per message its four lengths   u8 exchange, u8 routing key, u32 properties, u32 body
-//!    per message its four parts
+//!    the messages                   see `layout`
 //! ```
 //!
-//! So a mirror reads only the records, weights need one pass over the lengths, and only the checksum
-//! covers the bodies.
+//! A mirror therefore decodes only the records, and only the checksum covers the bodies.
 
 mod compact;
 mod kinds;
+mod layout;
 
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
+use warren_message::block::{self, Row};
 
 use crate::codec::{Malformed, Reader};
-use crate::message::Message;
 use crate::types::{Epoch, Index, Offset, Position};
 pub use compact::{compact, gone, is_same};
 pub use kinds::Record;
-pub(crate) use kinds::push_run;
+pub(crate) use kinds::{push_run, push_runs};
+pub use layout::Layout;
 
-const FORMAT: u8 = 2;
-const COMPACTED: u8 = 3;
 /// The position of the format byte.
 const KIND: usize = 4;
 const FIXED: usize = 46;
 /// The position of the records' length.
 const LENGTH: Range<usize> = 33..37;
-/// The mark for entries in which any message is special ([`Message::is_special`]).
+/// The mark for entries in which any message is special ([`warren_message::EncodedEnvelope::is_special`]).
 const EXPIRING: u8 = 1;
-const LENGTHS: usize = 10;
 
 /// Why bytes are not an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,9 +74,9 @@ pub struct Entry {
     /// When the leader appended the entry, in milliseconds since 1970 by its wall clock. It is
     /// never earlier than the time of the entry before.
     pub time: u64,
-    /// How many messages it holds.
+    /// How many messages it holds. A batch counts for all of its messages.
     pub messages: u32,
-    /// Whether any of them is special ([`crate::message::Message::is_special`]).
+    /// Whether any of them is special ([`warren_message::EncodedEnvelope::is_special`]).
     pub expiring: bool,
     /// The records, in order.
     pub records: Vec<Record>,
@@ -128,53 +126,38 @@ impl Entry {
         self.first_offset.0..self.first_offset.0.saturating_add(u64::from(self.messages))
     }
 
-    /// Encodes the entry together with its messages. There must be one message for each sequence in
+    /// Encodes the entry together with its messages. They must occupy one offset for each sequence in
     /// its publish records, and in its refuse records with `kept`.
     #[must_use]
     pub fn encode(
+        layout: Layout,
         position: Position,
         first_offset: Offset,
         time: u64,
         records: &[Record],
         messages: &[Message],
     ) -> Bytes {
-        let payload: usize = messages.iter().map(|message| message.weight() + LENGTHS).sum();
+        let payload: usize = messages.iter().map(block::max_size).sum();
         let mut out = BytesMut::with_capacity(FIXED + records.len() * 64 + payload);
         out.put_u32_le(0);
-        out.put_u8(FORMAT);
+        out.put_u8(layout.code(false));
         out.put_u64_le(position.epoch.0);
         out.put_u64_le(position.index.0);
         out.put_u64_le(first_offset.0);
-        out.put_u32_le(messages.len() as u32);
+        out.put_u32_le(messages.iter().map(Message::span).sum::<u64>() as u32);
         out.put_u32_le(0);
         out.put_u64_le(time);
-        out.put_u8(if messages.iter().any(Message::is_special) { EXPIRING } else { 0 });
+        out.put_u8(if messages.iter().any(|message| message.envelope.is_special()) { EXPIRING } else { 0 });
         for record in records {
             record.encode(&mut out);
         }
         let length = ((out.len() - FIXED) as u32).to_le_bytes();
         out[LENGTH].copy_from_slice(&length);
-        for message in messages {
-            out.put_u8(short(&message.exchange).len() as u8);
-            out.put_u8(short(&message.routing_key).len() as u8);
-            out.put_u32_le(message.properties.len() as u32);
-            out.put_u32_le(message.body.len() as u32);
-        }
-        for message in messages {
-            out.put_slice(short(&message.exchange));
-            out.put_slice(short(&message.routing_key));
-            out.put_slice(&message.properties);
-            out.put_slice(&message.body);
-        }
+        layout.write(messages, &mut out);
         let crc = crc32c::crc32c(&out[4..]).to_le_bytes();
         out[..4].copy_from_slice(&crc);
         out.freeze()
     }
-}
-
-/// AMQP short strings have at most 255 bytes, as the protocol codec has checked.
-fn short(name: &Bytes) -> &[u8] {
-    &name[..name.len().min(255)]
 }
 
 /// The epoch and index of an encoded entry. No checksum is computed.
@@ -202,26 +185,19 @@ pub fn time(entry: &Bytes) -> Result<u64, RecordError> {
     Ok(Head::read(entry)?.time)
 }
 
-/// The weight of each message in an encoded entry, in order ([`Message::weight`]).
+/// One [weight](Message::weight) per offset of an encoded entry. A batch has its weight at its first
+/// offset, and removed messages weigh nothing.
 ///
 /// # Errors
 /// [`RecordError`]: the entry is shorter than its lengths say.
 pub fn weights(entry: &Bytes) -> Result<Vec<u32>, RecordError> {
     let head = Head::read(entry)?;
-    let table = entry.get(head.table..head.payload).ok_or(Malformed("cut short"))?;
-    let stored = table
-        .chunks_exact(LENGTHS)
-        .map(|lengths| Lengths::read(lengths).map_or(0, |l| u32::try_from(l.total()).unwrap_or(u32::MAX)));
-    if head.left.is_none() {
-        return Ok(stored.collect());
-    }
-    // Removed messages weigh nothing.
-    let mut weights = vec![0; head.messages as usize];
-    for (nth, weight) in head.stored().zip(stored) {
-        if let Some(of) = weights.get_mut(nth as usize) {
-            *of = weight;
-        }
-    }
+    let mut weights = Vec::with_capacity(head.max_rows(entry));
+    head.rows(entry, |nth, row| {
+        weights.resize(nth as usize, 0);
+        weights.push(u32::try_from(row.weight()).unwrap_or(u32::MAX));
+    })?;
+    weights.resize(head.messages as usize, 0);
     Ok(weights)
 }
 
@@ -233,25 +209,10 @@ pub fn weights(entry: &Bytes) -> Result<Vec<u32>, RecordError> {
 /// [`RecordError`]: the entry is shorter than its lengths say.
 pub fn messages(entry: &Bytes) -> Result<Vec<(Offset, Message)>, RecordError> {
     let head = Head::read(entry)?;
-    let table = entry.get(head.table..head.payload).ok_or(Malformed("cut short"))?;
-    let mut at = head.payload;
-    let mut part = |length: usize| {
-        let end = at.checked_add(length).filter(|&end| end <= entry.len()).ok_or(Malformed("cut short"))?;
-        let slice = entry.slice(at..end);
-        at = end;
-        Ok::<_, Malformed>(slice)
-    };
-    let mut messages = Vec::with_capacity(table.len() / LENGTHS);
-    for (nth, lengths) in head.stored().zip(table.chunks_exact(LENGTHS)) {
-        let lengths = Lengths::read(lengths)?;
-        let message = Message {
-            exchange: part(lengths.exchange)?,
-            routing_key: part(lengths.routing_key)?,
-            properties: part(lengths.properties)?,
-            body: part(lengths.body)?,
-        };
-        messages.push((Offset(head.first_offset.0.saturating_add(u64::from(nth))), message));
-    }
+    let mut messages = Vec::with_capacity(head.max_rows(entry));
+    head.rows(entry, |nth, row| {
+        messages.push((Offset(head.first_offset.0.saturating_add(u64::from(nth))), row.message(entry)));
+    })?;
     Ok(messages)
 }
 
@@ -266,6 +227,7 @@ pub fn check(entry: &Bytes) -> Result<(), RecordError> {
 }
 
 struct Head {
+    layout: Layout,
     position: Position,
     first_offset: Offset,
     messages: u32,
@@ -273,9 +235,8 @@ struct Head {
     expiring: bool,
     /// The messages that a compacted entry has left: the first message and the length of each run.
     left: Option<Vec<(u32, u32)>>,
-    /// The positions where the records end, where the table of lengths begins, and where it ends.
+    /// The positions where the records end and where the messages begin.
     records: usize,
-    table: usize,
     payload: usize,
 }
 
@@ -284,185 +245,47 @@ impl Head {
         let mut reader = Reader::new(entry);
         reader.u32()?;
         let format = reader.u8()?;
-        if format != FORMAT && format != COMPACTED {
-            return Err(RecordError::Format(format));
-        }
+        let (layout, is_compacted) = Layout::from_code(format).ok_or(RecordError::Format(format))?;
         let position = Position { epoch: Epoch(reader.u64()?), index: Index(reader.u64()?) };
         let first_offset = Offset(reader.u64()?);
         let messages = reader.u32()?;
         let records = FIXED.saturating_add(reader.u32()? as usize);
         let time = reader.u64()?;
         let expiring = reader.u8()? & EXPIRING != 0;
-        let (mut left, mut table, mut stored) = (None, records, messages as usize);
-        if format == COMPACTED {
+        let (mut left, mut payload) = (None, records);
+        if is_compacted {
             let runs;
-            (runs, table) = compact::left(entry, records, messages)?;
-            stored = runs.iter().map(|(_, count)| *count as usize).sum();
+            (runs, payload) = compact::left(entry, records, messages)?;
             left = Some(runs);
         }
-        let payload = stored.saturating_mul(LENGTHS).saturating_add(table);
         if payload > entry.len() {
             return Err(RecordError::Malformed("cut short"));
         }
-        Ok(Self { position, first_offset, messages, time, expiring, left, records, table, payload })
+        Ok(Self { layout, position, first_offset, messages, time, expiring, left, records, payload })
     }
 
-    /// The numbers of the messages that are stored in the entry, ascending.
-    fn stored(&self) -> impl Iterator<Item = u32> {
-        let (runs, whole) = match &self.left {
-            Some(runs) => (runs.as_slice(), 0..0),
-            None => (&[][..], 0..self.messages),
-        };
-        whole.chain(runs.iter().flat_map(|(first, count)| *first..*first + *count))
+    /// An upper bound for the number of stored messages, each of which takes at least two bytes.
+    fn max_rows(&self, entry: &Bytes) -> usize {
+        (self.messages as usize).min(entry.len() / 2)
     }
-}
 
-struct Lengths {
-    exchange: usize,
-    routing_key: usize,
-    properties: usize,
-    body: usize,
-}
-
-impl Lengths {
-    fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(bytes);
-        Ok(Self {
-            exchange: usize::from(reader.u8()?),
-            routing_key: usize::from(reader.u8()?),
-            properties: reader.u32()? as usize,
-            body: reader.u32()? as usize,
+    /// Calls `visit` for each stored message, with the distance of its offset from the entry's first.
+    fn rows<'a>(&self, entry: &'a Bytes, mut visit: impl FnMut(u32, Row<'a>)) -> Result<(), Malformed> {
+        let whole = [(0, self.messages)];
+        let mut runs = self.left.as_deref().unwrap_or(&whole).iter();
+        let stored = runs.clone().map(|(_, count)| count).sum();
+        let (mut nth, mut end) = (0, 0);
+        self.layout.read(&entry[self.payload..], stored, |row| {
+            if nth >= end
+                && let Some((first, count)) = runs.next()
+            {
+                (nth, end) = (*first, first + count);
+            }
+            visit(nth, row);
+            nth = nth.saturating_add(row.span());
         })
-    }
-
-    fn total(&self) -> usize {
-        self.exchange.saturating_add(self.routing_key).saturating_add(self.properties).saturating_add(self.body)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::message::SettleReason;
-    use crate::ranges::RangeSet;
-    use crate::types::{Boot, Incarnation, NodeId, Process, QueueId, RemoteQueue, Session};
-
-    fn session(channel: u16) -> Session {
-        let process = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
-        Session { process, connection: 4, channel, opened: 5 }
-    }
-
-    const REMOTE: RemoteQueue = RemoteQueue { cluster: 8, name: 9, queue: QueueId(10) };
-
-    fn message(text: &str) -> Message {
-        Message {
-            exchange: Bytes::from_static(b"amq.topic"),
-            routing_key: Bytes::from(text.to_owned()),
-            properties: Bytes::from_static(&[0x11, 0, 2, 1, b'5']),
-            body: Bytes::from(text.repeat(7)),
-        }
-    }
-
-    fn sample() -> (Vec<Record>, Vec<Message>, Bytes) {
-        let leader = session(0).process;
-        let records = vec![
-            Record::EpochStart { leader, unclean: false },
-            Record::EpochStart { leader, unclean: true },
-            Record::Publish { session: session(1), floor: 3, runs: vec![(3, 4)] },
-            Record::Refuse { session: session(1), floor: 3, runs: vec![(9, 9)], kept: true },
-            Record::Refuse { session: session(2), floor: 3, runs: vec![(7, 9)], kept: false },
-            Record::Duplicate { session: session(2), floor: 3, runs: vec![(10, 10)] },
-            Record::Arrived { queue: REMOTE, floor: 3, runs: vec![(10, 12)] },
-            Record::Keys { keys: vec![(u128::MAX - 1, 12), (7, 1_700_000_000_000)], most: 9 },
-            Record::Settle { reason: SettleReason::Purged, ranges: vec![(0, 99), (120, 120)] },
-            Record::Return { offsets: vec![(Offset(100), 1), (Offset(101), 7)] },
-            Record::Reserve { site: Bytes::from_static(b"paris"), first: 1 << 40, runs: vec![(102, 104), (101, 101)] },
-            Record::Reclaim { ranges: vec![(103, 103)] },
-            Record::Watermark(Offset(130)),
-            Record::EndSession(session(2)),
-            Record::EndOrigin(REMOTE),
-        ];
-        let messages: Vec<_> = ["a", "bc", ""].map(message).into();
-        let position = Position { epoch: Epoch(7), index: Index(42) };
-        let bytes = Entry::encode(position, Offset(130), 1_700_000_000_000, &records, &messages);
-        (records, messages, bytes)
-    }
-
-    #[test]
-    fn an_entry_comes_back_whole() {
-        let (records, written, bytes) = sample();
-        let entry = Entry::decode(&bytes).unwrap();
-        assert_eq!(entry.position, Position { epoch: Epoch(7), index: Index(42) });
-        assert_eq!(entry.position, position(&bytes).unwrap());
-        assert_eq!(entry.records, records);
-        assert_eq!((entry.time, time(&bytes).unwrap(), entry.expiring), (1_700_000_000_000, 1_700_000_000_000, true));
-        assert_eq!((entry.offsets(), offsets(&bytes).unwrap()), (130..133, 130..133));
-        let read = messages(&bytes).unwrap();
-        assert_eq!(read.iter().map(|(offset, _)| offset.0).collect::<Vec<_>>(), [130, 131, 132]);
-        assert_eq!(read.into_iter().map(|(_, message)| message).collect::<Vec<_>>(), written);
-        let weights: Vec<usize> = weights(&bytes).unwrap().into_iter().map(|weight| weight as usize).collect();
-        assert_eq!(weights, written.iter().map(Message::weight).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn messages_are_slices_of_the_entry() {
-        let (_, _, bytes) = sample();
-        let inside = bytes.as_ptr_range();
-        for (_, message) in messages(&bytes).unwrap() {
-            assert!(message.body.is_empty() || inside.contains(&message.body.as_ptr()));
-        }
-    }
-
-    #[test]
-    fn any_flipped_bit_fails_the_checksum() {
-        let (_, _, bytes) = sample();
-        for at in 0..bytes.len() * 8 {
-            let mut flipped = bytes.to_vec();
-            flipped[at / 8] ^= 1 << (at % 8);
-            assert_eq!(Entry::decode(&flipped.into()), Err(RecordError::Checksum), "bit {at}");
-        }
-    }
-
-    #[test]
-    fn an_entry_of_a_later_version_is_refused_by_name() {
-        let (_, _, bytes) = sample();
-        let mut later = bytes.to_vec();
-        later[KIND] = 99;
-        let crc = crc32c::crc32c(&later[KIND..]).to_le_bytes();
-        later[..KIND].copy_from_slice(&crc);
-        assert_eq!(Entry::decode(&later.into()), Err(RecordError::Format(99)));
-    }
-
-    #[test]
-    fn a_torn_entry_is_refused() {
-        let (_, _, bytes) = sample();
-        for length in 0..bytes.len() {
-            assert!(Entry::decode(&bytes.slice(..length)).is_err(), "{length} bytes");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn garbage_never_panics(mut bytes in proptest::collection::vec(any::<u8>(), 0..200), valid in any::<bool>()) {
-            // A valid checksum and format, so that the rest of the decoder is reached too.
-            if valid && bytes.len() > FIXED {
-                let records = bytes[33] % 64;
-                bytes[4] = FORMAT + bytes[4] % 2;
-                bytes[29..37].copy_from_slice(&[2, 0, 0, 0, records, 0, 0, 0]);
-                let crc = crc32c::crc32c(&bytes[4..]).to_le_bytes();
-                bytes[..4].copy_from_slice(&crc);
-            }
-            let bytes = Bytes::from(bytes);
-            let _ = Entry::decode(&bytes);
-            let _ = messages(&bytes);
-            let _ = weights(&bytes);
-            let _ = offsets(&bytes);
-            let _ = gone(&bytes);
-            let _ = compact(&bytes, &RangeSet::new());
-        }
-    }
-}
+mod tests;

@@ -160,7 +160,7 @@ fn a_leader_forgets_what_was_reported_of_a_lost_copy() {
 fn damage_before_all_live_messages_is_released() {
     let settle = [Record::Settle { ranges: vec![(0, 1)], reason: SettleReason::Acked }];
     let [one, two, ..] = log();
-    let settled = Entry::encode(at(1, 3), Offset(2), 1_000, &settle, &[]);
+    let settled = Entry::encode(Layout::Table, at(1, 3), Offset(2), 1_000, &settle, &[]);
     let mut mirror = found(&[one, two, settled.clone()]);
     mirror.step(assigned(1, 1, process(B), &[A, B], 1));
     mirror.append(1, at(1, 3), 3, Vec::new());

@@ -16,15 +16,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::message::{Anew, Message, MirrorMessage, SettleReason};
-use crate::record::{self, Entry, Record, push_run};
+use crate::message::{Anew, MirrorMessage, SettleReason};
+use crate::record::{self, Entry, Layout, Record, push_run};
 use crate::replica::MirrorState;
-use crate::step::{Action, Committed, Event, Origin, Proposal, Terms, Write};
+use crate::step::{Action, Committed, Event, Proposal, Terms, Write};
 use crate::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Index, Moment, NodeId, Offset, Position, Process, QueueId, RESTORES,
-    RemoteQueue, Session, Version,
+    Assignment, Boot, Clock, Confirm, Epoch, Incarnation, Index, Moment, NodeId, Offset, Position, Process, QueueId,
+    Session, SessionKind, Version,
 };
 use crate::{Recovery, Replica, Settings};
+use warren_message::{Message, Origin, RemoteQueue, Sender};
 
 const A: u64 = 1;
 const B: u64 = 2;
@@ -53,7 +54,7 @@ fn assigned(epoch: u64, version: u64, leader: Process, isr: &[u64], min_in_sync:
 }
 
 fn session() -> Session {
-    Session { process: process(A), connection: 9, channel: 1, opened: 0 }
+    Session::new(process(A), 9, 1, 0)
 }
 
 fn message(sequence: u64) -> (u64, Message) {
@@ -65,13 +66,18 @@ fn publish(floor: u64, prev: u64, sequences: &[u64]) -> Proposal {
     Proposal::Publish { session: session(), floor, prev, messages, terms: None }
 }
 
+/// The confirm of these sequences, with the offset of the first.
+fn confirm(first: u64, last: u64, offset: Option<u64>) -> Vec<Confirm> {
+    vec![Confirm { first, last, offset: offset.map(Offset) }]
+}
+
 /// An entry as another leader would have sent it.
 fn entry(epoch: u64, index: u64, first_offset: u64, sequences: &[u64]) -> Bytes {
     let mut runs = Vec::new();
     sequences.iter().for_each(|&sequence| push_run(&mut runs, sequence));
     let records = [Record::Publish { session: session(), floor: 1, runs }];
     let messages: Vec<_> = sequences.iter().map(|&sequence| message(sequence).1).collect();
-    Entry::encode(at(epoch, index), Offset(first_offset), 1_000, &records, &messages)
+    Entry::encode(Layout::Table, at(epoch, index), Offset(first_offset), 1_000, &records, &messages)
 }
 
 /// Settings with which each proposal becomes an entry of its own.
@@ -224,14 +230,19 @@ fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
 }
 
 proptest::proptest! {
-    /// No message from a peer or disk makes a replica panic or hang.
+    /// No message from a peer or disk makes a replica inconsistent, or takes a commit back.
     #[test]
-    fn nonsense_is_survived(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
+    fn nonsense_leaves_the_replica_consistent(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
         let mut bench = Bench::leader(&[A, B], 1);
         for (nth, message) in messages.into_iter().enumerate() {
+            let (epoch, commit, was_leading) = (bench.replica.known_epoch(), bench.replica.commit(), bench.replica.is_leading());
             bench.step(nonsense(message));
             bench.propose(publish(1, nth as u64, &[nth as u64 + 1]));
             bench.pass(300_000);
+            let replica = &bench.replica;
+            proptest::prop_assert!(replica.check_invariants().is_ok());
+            proptest::prop_assert!(replica.known_epoch() >= epoch && replica.commit() <= replica.last().index);
+            proptest::prop_assert!(!replica.is_leading() || was_leading && replica.commit() >= commit);
         }
     }
 }

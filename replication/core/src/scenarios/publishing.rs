@@ -30,8 +30,8 @@ fn repeated_publishes_are_recognized() {
     // They are not committed yet, so they are answered later and not appended again.
     assert_eq!(leader.propose(publish(1, 0, &[1, 2])), []);
     let told = leader.persist();
-    assert_eq!(committed(&told)[0].confirmed, [(session(), vec![(1, 2)])]);
-    let confirmed = Action::Repeated { session: session(), confirmed: vec![(1, 2)], refused: Vec::new() };
+    assert_eq!(committed(&told)[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
+    let confirmed = Action::Repeated { session: session(), confirmed: confirm(1, 2, None), refused: Vec::new() };
     assert_eq!(leader.propose(publish(1, 0, &[1, 2])), [confirmed]);
     // Below the floor nobody waits for an answer.
     assert_eq!(leader.propose(publish(3, 0, &[1, 2])), []);
@@ -64,7 +64,7 @@ fn the_inherited_tail_confirms_its_sessions_under_the_new_epoch() {
     let told = bench.durable(B, 2, 2);
     let told = committed(&told);
     assert_eq!(told.len(), 2);
-    assert_eq!(told[0].confirmed, [(session(), vec![(1, 2)])]);
+    assert_eq!(told[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
     assert!(told[0].entry.is_some());
     assert_eq!(told[0].weights, [9, 9]);
 }
@@ -107,13 +107,13 @@ fn what_there_was_no_room_for_stays_refused() {
     leader.propose(on_terms(publish(1, 0, &[1, 2]), false));
     let told = leader.persist();
     let told = committed(&told);
-    assert_eq!(told[0].confirmed, [(session(), vec![(1, 1)])]);
+    assert_eq!(told[0].confirmed, [(session(), confirm(1, 1, Some(0)))]);
     assert_eq!(told[0].refused, [(session(), vec![(2, 2)])]);
     // After another election the leader still knows this, whether there is room or not.
     leader.step(assigned(2, 2, process(A), &[A], 1));
     leader.persist();
     let answers = leader.propose(publish(1, 0, &[1, 2, 3]));
-    let repeated = Action::Repeated { session: session(), confirmed: vec![(1, 1)], refused: vec![(2, 2)] };
+    let repeated = Action::Repeated { session: session(), confirmed: confirm(1, 1, None), refused: vec![(2, 2)] };
     assert!(answers.contains(&repeated), "{answers:?}");
     leader.persist();
     // A refused message that is kept is stored, but only in order to be dead-lettered.
@@ -160,10 +160,11 @@ fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
 /// Publishes by a link, with the places of the messages at the other site.
 fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
     let session = Session { channel, ..session() };
-    let queue = RemoteQueue { cluster: 77, name: 1, queue: QueueId(5) };
-    let origins = places.iter().map(|place| Some(Origin { queue, sequence: *place, floor })).collect();
+    let queue = RemoteQueue { cluster: 77, name: 1, queue: 5 };
+    let sender = |place: &u64| Sender { origin: Some(Origin { queue, sequence: *place, floor }), producer: None };
+    let senders = places.iter().map(sender).collect();
     let messages = places.iter().zip(1..).map(|(place, sequence)| (sequence, message(*place).1)).collect();
-    let terms = Some(Box::new(Terms { origins, ..Terms::default() }));
+    let terms = Some(Box::new(Terms { senders, ..Terms::default() }));
     Proposal::Publish { session, floor: 1, prev: 0, messages, terms }
 }
 
@@ -181,7 +182,7 @@ fn what_a_link_brings_again_is_confirmed_and_not_taken() {
         .iter()
         .flat_map(|told| &told.confirmed)
         .flat_map(|(_, runs)| runs)
-        .map(|r| r.1 - r.0 + 1)
+        .map(|r| r.last - r.first + 1)
         .sum();
     assert_eq!(confirmed, 6, "each publisher is answered, and nobody else");
     assert_eq!(leader.replica.queue_state().live().len(), 4);
@@ -194,9 +195,9 @@ fn what_a_link_brings_again_is_confirmed_and_not_taken() {
     // messages.
     let Proposal::Publish { session, floor, prev, messages, terms } = brought(4, 1, &[1]) else { unreachable!() };
     let mut terms = terms.unwrap();
-    let earlier = terms.origins[0].unwrap().queue;
-    let again = RemoteQueue { queue: QueueId(9), ..earlier };
-    terms.origins[0].as_mut().unwrap().queue = again;
+    let earlier = terms.senders[0].origin.unwrap().queue;
+    let again = RemoteQueue { queue: 9, ..earlier };
+    terms.senders[0].origin.as_mut().unwrap().queue = again;
     leader.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(terms) });
     leader.persist();
     assert_eq!(leader.replica.queue_state().live().len(), 6);
@@ -221,10 +222,10 @@ fn a_session_is_forgotten_by_its_record() {
 #[test]
 fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
     let mut leader = Bench::leader(&[A], 1);
-    let mut publish_key = |connection: u64, sequence: u64| {
+    let mut publish_key = |kind: SessionKind, sequence: u64| {
         let terms = Terms { keys: vec![vec![(7, 500)]], most_keys: 9, ..Terms::default() };
         leader.propose(Proposal::Publish {
-            session: Session { connection, ..session() },
+            session: Session { kind, ..session() },
             floor: 1,
             prev: sequence - 1,
             messages: vec![message(sequence)],
@@ -233,7 +234,14 @@ fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
         leader.persist();
         leader.replica.queue_state().live().len()
     };
-    assert_eq!([publish_key(RESTORES | 1, 1), publish_key(RESTORES | 1, 2), publish_key(9, 1)], [1, 2, 2]);
+    assert_eq!(
+        [
+            publish_key(SessionKind::Restore, 1),
+            publish_key(SessionKind::Restore, 2),
+            publish_key(SessionKind::Client, 1)
+        ],
+        [1, 2, 2]
+    );
 }
 
 /// A leader may leave out offsets, so that a message that comes back has its old one.
@@ -257,7 +265,7 @@ fn offsets_can_be_skipped_and_are_never_given_out_twice() {
 #[test]
 fn a_stored_log_leads_to_the_same_state() {
     let mut leader = Bench::leader(&[A], 1);
-    let mut log = vec![Entry::encode(at(1, 1), Offset(0), 0, &[Record::Watermark(Offset(0))], &[])];
+    let mut log = vec![Entry::encode(Layout::Table, at(1, 1), Offset(0), 0, &[Record::Watermark(Offset(0))], &[])];
     for proposal in [
         publish(1, 0, &[1, 2, 3]),
         Proposal::Settle { offsets: vec![Offset(1)], reason: SettleReason::Acked },

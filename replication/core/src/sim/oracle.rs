@@ -293,7 +293,7 @@ impl Oracle {
         }
         let messages = record::messages(&bytes).map_err(|error| error.to_string())?;
         let sessions = told.confirmed.iter().flat_map(|(session, runs)| {
-            runs.iter().flat_map(|&(first, last)| first..=last).map(|sequence| (*session, sequence))
+            runs.iter().flat_map(|confirm| confirm.first..=confirm.last).map(|sequence| (*session, sequence))
         });
         for ((session, sequence), (offset, message)) in sessions.zip(messages) {
             if message.body != super::publisher::body(&session, sequence) {

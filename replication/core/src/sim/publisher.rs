@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::rng::Rng;
-use crate::message::Message;
 use crate::step::Proposal;
 use crate::types::{Boot, Epoch, Incarnation, NodeId, Process, Session};
+use warren_message::Message;
 
 pub(super) struct Publisher {
     pub(super) session: Session,
@@ -29,7 +29,7 @@ pub(crate) fn body(session: &Session, sequence: u64) -> Bytes {
 impl Publisher {
     pub(super) fn new(connection: u64) -> Self {
         let process = Process { node: NodeId(77), incarnation: Incarnation(1), boot: Boot(1) };
-        let session = Session { process, connection, channel: 1, opened: 0 };
+        let session = Session::new(process, connection, 1, 0);
         Self { session, epoch: Epoch(0), pending: BTreeMap::new(), next: 1, last: 0 }
     }
 

@@ -636,8 +636,8 @@ impl World {
     }
 }
 
-fn sequences(runs: &[(u64, u64)]) -> Vec<u64> {
-    runs.iter().flat_map(|&(first, last)| first..=last).collect()
+fn sequences(confirms: &[crate::types::Confirm]) -> Vec<u64> {
+    confirms.iter().flat_map(|confirm| confirm.first..=confirm.last).collect()
 }
 
 fn brief(message: &MirrorMessage) -> String {

@@ -7,9 +7,10 @@ use warren_amqp::{FieldTable, ShortStr};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::{Consuming, Granted};
 use warren_broker::{consumer_timeout, direct};
+use warren_convert::amqp091::origin;
+use warren_message::RemoteQueue;
 use warren_queue_messages::{ConsumerSpec, Standing};
-use warren_replication::types::{QueueId, RemoteQueue};
-use warren_shard::origin;
+use warren_replication::types::QueueId;
 use warren_shard::step::Local;
 
 use super::barrier::Barrier;
@@ -112,7 +113,7 @@ impl Channel {
         }
         let wants_origins = arguments.get(origin::HEADER).is_some_and(|value| value.as_bool() == Some(true));
         let origin = (wants_origins || site.is_some())
-            .then(|| origin::queue(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue));
+            .then(|| RemoteQueue::new(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue.0));
         self.marks_origins |= origin.is_some();
         let number = ctx.clients.next_request_id();
         let spec = ConsumerSpec {
@@ -126,6 +127,7 @@ impl Channel {
             site,
             standing: Standing::default(),
             share: self.first_share(ctx, number, no_ack),
+            flow: None,
         };
         self.queues.insert(queue, true, |queue| ctx.queue_exists(queue));
         self.consumer_tags.insert(tag.clone(), number);

@@ -1,9 +1,10 @@
 //! Passes messages from queues and streams to the client, as deliveries to consumers or as the results of gets.
 
 use warren_amqp::with_long_header;
-use warren_replication::message::{Message, SettleReason};
+use warren_convert::amqp091::origin;
+use warren_message::Message;
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
-use warren_shard::origin;
 use warren_shard::step::Local;
 
 use super::unacked::Held;
@@ -84,7 +85,7 @@ impl Channel {
     /// (REPLICATION.md §4.8).
     pub(super) fn mark_origin(&self, message: &mut Message, consumer: u64, (offset, floor): (Offset, Offset)) {
         if let Some(queue) = self.consumers.get(&consumer).and_then(|consumer| consumer.origin) {
-            message.properties = origin::mark(&queue, &message.properties, offset, floor);
+            message.properties = origin::write(&queue, &message.properties, offset.0, floor.0);
         }
     }
 

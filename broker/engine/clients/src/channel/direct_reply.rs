@@ -5,7 +5,7 @@ use warren_amqp::ShortStr;
 use warren_broker::direct::{self, Address};
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Outcome, Refusal};
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use super::topology::AfterProposal;
 use super::{Channel, Delivery, Pending, Reply, Sink};

@@ -218,7 +218,11 @@ impl Channel {
             barrier.on_event(ctx, self.number, &event);
         }
         match event {
-            ToChannel::Confirmed(queue, ranges) => self.on_publish_answer(ctx, queue, &ranges, true),
+            ToChannel::Confirmed(queue, confirms) => {
+                confirms.iter().for_each(|confirm| self.on_publish_answer(ctx, queue, &[confirm.range()], true));
+            }
+            // No channel uses credit or names.
+            ToChannel::Drained { .. } | ToChannel::Named { .. } => {}
             ToChannel::Refused(queue, ranges) => self.on_publish_answer(ctx, queue, &ranges, false),
             ToChannel::Missed(queue, ranges) => self.on_missed(ctx, sink, queue, &ranges),
             ToChannel::Deliver { queue, consumer, offset, floor, redelivered, reservation, count, mut message } => {

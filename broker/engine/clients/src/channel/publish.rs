@@ -7,9 +7,9 @@ use warren_amqp::ShortStr;
 use warren_broker::direct::Address;
 use warren_broker::operations::{Destinations, OperationError, Publishing};
 use warren_broker::routing::copies;
-use warren_replication::message::Message;
-use warren_replication::types::QueueId;
-use warren_shard::order;
+use warren_convert::amqp091::schedule;
+use warren_message::Message;
+use warren_replication::types::{QueueId, SessionKind};
 
 use super::{Channel, Pending, Sink};
 use crate::context::Context;
@@ -84,12 +84,11 @@ impl Channel {
             routing_key: &routing_key,
             properties,
             reply_to: self.requester.as_ref().map(|requester| requester.address),
-            from_site: self.session.brings_origins(),
+            from_site: self.session.kind == SessionKind::SiteLink,
         };
         let Destinations { queues, replies, properties } =
             self.publisher.route(&mut ctx.routes, &*ctx.clients.broker, &ctx.access, publishing)?;
-        let message =
-            Message { exchange: exchange.into_bytes(), routing_key: routing_key.into_bytes(), properties, body };
+        let message = Message::bare(exchange.into_bytes(), routing_key.into_bytes(), properties, body);
         Ok(Routed { queues, replies, message, mandatory })
     }
 
@@ -113,7 +112,7 @@ impl Channel {
         let sequence = ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.publish(&queues, weight));
         self.schedule_confirms(ctx);
         let Some((last, others)) = queues.split_last() else { return };
-        if mandatory && order::is_likely(&message.properties) {
+        if mandatory && schedule::is_likely(&message.properties) {
             self.schedule_commands.insert(sequence, message.clone());
         }
         for queue in others {

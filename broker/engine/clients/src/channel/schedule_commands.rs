@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_replication::message::Message;
+use warren_message::Message;
 
 /// The unanswered commands by sequence number. The connection's publish budget bounds them.
 #[derive(Debug, Default)]

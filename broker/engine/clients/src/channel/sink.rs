@@ -1,7 +1,7 @@
 //! The output of a channel.
 
 use warren_amqp::ShortStr;
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::confirms::Confirm;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 use warren_broker::firehose::Traced;
-use warren_replication::message::Message;
+use warren_message::Message;
 use warren_replication::types::{QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
 
@@ -99,10 +99,15 @@ impl Context {
     pub(crate) fn channel_events(&mut self, mut events: QueueEvents) -> QueueEvents {
         let Some(firehose) = &mut self.firehose else { return events };
         events.retain(|(channel, event)| {
-            if let (CHANNEL, ToChannel::Confirmed(queue, ranges) | ToChannel::Refused(queue, ranges)) =
-                (*channel, event)
-            {
-                self.unconfirmed.update(&mut firehose.confirms, |confirms| confirms.on_answer(*queue, ranges, true));
+            let mut answer = |queue, ranges: &[(u64, u64)]| {
+                self.unconfirmed.update(&mut firehose.confirms, |confirms| confirms.on_answer(queue, ranges, true));
+            };
+            match (*channel, event) {
+                (CHANNEL, ToChannel::Confirmed(queue, confirms)) => {
+                    confirms.iter().for_each(|it| answer(*queue, &[it.range()]))
+                }
+                (CHANNEL, ToChannel::Refused(queue, ranges)) => answer(*queue, ranges),
+                _ => {}
             }
             *channel != CHANNEL
         });

@@ -18,9 +18,9 @@ use warren_broker::operations::{Access, OperationError, Operations, Routes};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::tally::{Tallies, Tally};
 use warren_catalog::{Command, Outcome, Owner};
+use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::Message;
-use warren_replication::types::{Process, QueueId, Session};
+use warren_replication::types::{Process, QueueId, Session, SessionKind};
 use warren_shard::step::ToChannel;
 
 use crate::clients::Clients;
@@ -76,6 +76,7 @@ pub struct Context {
     pub(crate) first_sequence: u64,
     /// The number of sessions that were started.
     sessions: u32,
+    pub(crate) session_kind: SessionKind,
     /// Set while the virtual host is traced.
     firehose: Option<Box<Firehose>>,
 }
@@ -125,6 +126,7 @@ impl Context {
             next_timeout_check: None,
             first_sequence: 1,
             sessions: 0,
+            session_kind: SessionKind::Client,
             firehose: None,
             clients,
             info,
@@ -221,7 +223,7 @@ impl Context {
     /// Starts the session in which queues deduplicate a channel's publishes (REPLICATION.md §4.8).
     pub(crate) fn start_session(&mut self, channel: u16) -> Session {
         self.sessions += 1;
-        Session { process: self.process, connection: self.info.id, channel, opened: self.sessions - 1 }
+        Session { kind: self.session_kind, ..Session::new(self.process, self.info.id, channel, self.sessions - 1) }
     }
 
     /// The key under which queues know a consumer or a get.

@@ -14,7 +14,7 @@ use warren_amqp::{PropertiesBuilder, ShortStr};
 use warren_broker::tally::Tally;
 use warren_catalog::{Command, DeclareQueue, Owner};
 use warren_fake_broker::{FakeBroker, PROCESS, TIMEOUT};
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::channel::{Channel, Confirm, Delivery, Publish, Reply, Sink};
 use crate::connection::{Connection, Event};

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use warren_replication::message::Message;
+use warren_convert::amqp091::BARE;
+use warren_message::Message;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::recovery::{Recovery, RecoveryError};
 use warren_replication::types::{Epoch, Offset, QueueId};
-use warren_shard::order::DueTimes;
+use warren_shard::schedule::DueTimes;
 use warren_store::{Database, Moment, StoreError};
 
 use super::record::{Note, Record, Saved};
@@ -120,8 +121,8 @@ fn messages<F: FnMut(Bytes) -> bool>(
         // Messages without a body were settled by a leader that an unclean election has left behind (§6.3).
         record::gone(&entry).into_iter().flatten().for_each(|gone| missing.remove(gone));
         each(&entry, state.live(), |offset, time, message| {
-            missing.remove_one(offset);
-            let time = if is_room { due.of(offset, time, message) } else { Some(time) };
+            missing.remove(offset..offset + message.span());
+            let time = if is_room { due.of(&BARE, offset, time, message) } else { Some(time) };
             if let Some(time) = time {
                 out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
             }
@@ -225,7 +226,7 @@ mod tests {
         }
 
         fn publish(&mut self, bodies: &[&'static str]) {
-            let session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+            let session = Session::new(ME, 1, 1, 0);
             let prev = self.published;
             self.published += bodies.len() as u64;
             let messages =

@@ -7,7 +7,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use warren_replication::message::Message;
+use warren_message::Message;
+use warren_message::block::{self, Rows};
 use warren_replication::types::{Offset, QueueId};
 
 const HEAD: usize = 8;
@@ -15,6 +16,9 @@ const HEAD: usize = 8;
 const MESSAGE: u8 = 1;
 const QUEUE: u8 = 2;
 const NOTE: u8 = 3;
+/// A message that needs its envelope, as a block of one. Other messages are stored bare, so that earlier
+/// releases can read them.
+const BLOCK: u8 = 4;
 
 /// A record.
 #[derive(Clone, Debug, PartialEq)]
@@ -103,20 +107,26 @@ impl Record {
 
 impl Saved {
     fn encode(&self, out: &mut BytesMut) {
-        let Self { offset, time, message: Message { exchange, routing_key, properties, body } } = self;
+        let Self { offset, time, message: Message { exchange, routing_key, properties, body, .. } } = self;
         out.reserve(HEAD + 32 + self.message.weight());
-        out.put_u8(MESSAGE);
+        out.put_u8(if self.message.fits_bare() { MESSAGE } else { BLOCK });
         out.put_u64_le(offset.0);
         out.put_u64_le(*time);
-        // AMQP short strings have at most 255 octets.
+        if !self.message.fits_bare() {
+            return block::write([&self.message], out);
+        }
         for short in [exchange, routing_key] {
-            let short = &short[..short.len().min(255)];
             out.put_u8(short.len() as u8);
             out.put_slice(short);
         }
         out.put_u32_le(properties.len() as u32);
         out.put_slice(properties);
         out.put_slice(body);
+    }
+
+    fn decode_block(mut from: Bytes) -> Option<Self> {
+        let (offset, time) = (Offset(number(&mut from)?), number(&mut from)?);
+        Some(Self { offset, time, message: Rows::new(&from).next()?.ok()?.message(&from) })
     }
 
     fn decode(mut from: Bytes) -> Option<Self> {
@@ -129,7 +139,7 @@ impl Saved {
         let (exchange, routing_key) = (short()?, short()?);
         let length = u32::from_le_bytes(*part(&mut from, 4)?.first_chunk()?) as usize;
         let properties = part(&mut from, length)?;
-        Some(Self { offset, time, message: Message { exchange, routing_key, properties, body: from } })
+        Some(Self { offset, time, message: Message::bare(exchange, routing_key, properties, from) })
     }
 }
 
@@ -168,6 +178,7 @@ pub fn decode(mut record: Bytes) -> Result<Record, FormatError> {
     let mut content = record.split_off(HEAD + 1);
     let decoded = match kind {
         MESSAGE => Saved::decode(content).map(Record::Message),
+        BLOCK => Saved::decode_block(content).map(Record::Message),
         QUEUE => number(&mut content).map(|queue| Record::Queue(QueueId(queue))),
         NOTE => serde_json::from_slice(&content).ok().map(Record::Note),
         other => return Err(FormatError::Kind(other)),
@@ -180,6 +191,7 @@ pub fn decode(mut record: Bytes) -> Result<Record, FormatError> {
 mod tests {
     use proptest::prelude::*;
     use serde_json::json;
+    use warren_message::{Envelope, Format};
 
     use super::*;
 
@@ -189,10 +201,13 @@ mod tests {
 
     prop_compose! {
         fn saved()(
-            offset in any::<u64>(), time in any::<u64>(), exchange in octets(256), routing_key in octets(256),
+            offset in any::<u64>(), time in any::<u64>(), exchange in octets(256), routing_key in octets(400), format in 0..3u8,
             properties in octets(400), body in octets(2_000),
         ) -> Record {
-            let message = Message { exchange, routing_key, properties, body };
+            let mut message = Message::bare(exchange, routing_key, properties, body);
+            if format > 0 {
+                message.envelope = Envelope { format: Format(format), ..Envelope::default() }.encode();
+            }
             Record::Message(Saved { offset: Offset(offset), time, message })
         }
     }

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_catalog::State;
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::local_channel::LocalChannel;
 use crate::ports::Broker;
@@ -152,7 +152,7 @@ impl Events {
 
     fn publish(&self, exchange: &'static str, key: &'static str, properties: &PropertiesBuilder, body: Bytes) {
         let (exchange, routing_key) = (exchange.into(), key.into());
-        if self.to.try_send(Message { exchange, routing_key, properties: properties.encode(), body }).is_err() {
+        if self.to.try_send(Message::bare(exchange, routing_key, properties.encode(), body)).is_err() {
             self.lost.fetch_add(1, Relaxed);
         }
     }

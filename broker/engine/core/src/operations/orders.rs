@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_amqp::Properties;
 use warren_catalog::State;
-use warren_shard::order;
+use warren_convert::amqp091::schedule;
 
 use super::OperationError;
 
@@ -14,11 +14,11 @@ pub(super) fn check(catalog: &State, vhost: &str, exchange: &str, properties: &B
         return Ok(());
     }
     let Ok(properties) = Properties::parse(properties) else { return Ok(()) };
-    let why = match order::read(&properties) {
+    let why = match schedule::read(&properties) {
         Err(missing) => missing,
         Ok(Some(_)) if !catalog.reschedules() => "not all nodes of the cluster run a version that supports it",
         Ok(_) => return Ok(()),
     };
-    let text = format!("invalid {} for exchange '{exchange}' in vhost '{vhost}': {why}", order::HEADER);
+    let text = format!("invalid {} for exchange '{exchange}' in vhost '{vhost}': {why}", schedule::HEADER);
     Err(OperationError::PreconditionFailed(text))
 }

@@ -8,8 +8,8 @@ use tracing::debug;
 use warren_amqp::table::MAX_DEPTH;
 use warren_amqp::wire::WireError;
 use warren_amqp::{Properties, Sequence, ShortStr};
+use warren_convert::amqp091::{notify, schedule};
 use warren_replication::types::QueueId;
-use warren_shard::{notify, order};
 
 use super::{Access, OperationError, Routes, orders};
 use crate::direct::{self, Address};
@@ -211,7 +211,7 @@ fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> 
         reply: properties.reply_to().is_some_and(|queue| queue == direct::QUEUE),
         copies: copies::are_asked_for(&properties),
         notice: wish.flatten().is_some(),
-        order: order::is_likely(properties.as_bytes()),
+        order: schedule::is_likely(properties.as_bytes()),
         deaths: headers.is_some_and(|headers| headers.iter().any(|(name, _)| first_death::is_claimed_by(&name))),
     })
 }
@@ -245,7 +245,7 @@ mod tests {
     use parking_lot::{RwLock, RwLockReadGuard};
     use warren_amqp::{FieldTable, PropertiesBuilder, Value};
     use warren_catalog::{Command, Pattern, Permissions, State};
-    use warren_replication::message::is_marked;
+    use warren_convert::amqp091::mark;
     use warren_replication::types::Process;
 
     use super::*;
@@ -372,7 +372,7 @@ mod tests {
             let headers = Some(FieldTable::from([(notify::HEADER, queue)]));
             PropertiesBuilder { headers, ..Default::default() }.encode()
         };
-        assert!(client.publish(&asking("heard".into())).is_ok_and(|kept| is_marked(&kept)));
+        assert!(client.publish(&asking("heard".into())).is_ok_and(|kept| mark::is_set(&kept)));
         assert!(client.publish(&asking(1.into())).is_err_and(|text| text.contains("'x-notify'")));
         client.cluster.allow("amq.fanout");
         assert_eq!(

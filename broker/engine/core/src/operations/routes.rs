@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use rustc_hash::FxHashMap;
 use warren_amqp::{Properties, ShortStr};
 use warren_catalog::{ExchangeKind, Refusal, Resource, Verb};
-use warren_replication::message::Message;
+use warren_message::Message;
 use warren_replication::types::QueueId;
 
 use super::{Access, OperationError};

@@ -5,12 +5,11 @@
 //! So stored messages keep their `BCC`, and an otherwise unused bit of the property flags marks
 //! them. To find out whether something must be hidden from a client, only that bit is checked. The
 //! same mark tells a queue's leader that a publisher wants to hear of its message
-//! ([`warren_shard::notify`]), and covers the hidden record of a message's first death.
+//! ([`warren_convert::amqp091::notify`]), and covers the hidden record of a message's first death.
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
-use warren_replication::message::{is_marked, marked};
-use warren_shard::notify;
+use warren_convert::amqp091::{mark, notify};
 
 use crate::arguments::value_from_wire;
 use crate::first_death;
@@ -29,7 +28,7 @@ pub struct UnacceptableHeader {
 /// Whether the headers name further routing keys, or the mark is set.
 #[must_use]
 pub fn are_asked_for(properties: &Properties) -> bool {
-    is_marked(properties.as_bytes())
+    mark::is_set(properties.as_bytes())
         || properties.headers().is_some_and(|headers| headers.iter().any(|(name, _)| name == CC || name == BCC))
 }
 
@@ -82,8 +81,8 @@ fn are_special(headers: &FieldTable) -> bool {
 #[must_use]
 pub fn kept(properties: &Properties) -> Bytes {
     let special = properties.headers().is_some_and(|headers| are_special(&headers));
-    match (special, is_marked(properties.as_bytes())) {
-        (true, _) => marked(properties.as_bytes()),
+    match (special, mark::is_set(properties.as_bytes())) {
+        (true, _) => mark::set(properties.as_bytes()),
         (false, true) => properties.to_builder().encode(),
         (false, false) => properties.as_bytes().clone(),
     }
@@ -92,15 +91,15 @@ pub fn kept(properties: &Properties) -> Bytes {
 /// Encodes properties with changed headers. They stay marked if `before` was and the headers that matter are still there.
 #[must_use]
 pub fn with_headers(before: &Bytes, properties: PropertiesBuilder) -> Bytes {
-    let special = is_marked(before) && properties.headers.as_ref().is_some_and(are_special);
+    let special = mark::is_set(before) && properties.headers.as_ref().is_some_and(are_special);
     let encoded = properties.encode();
-    if special { marked(&encoded) } else { encoded }
+    if special { mark::set(&encoded) } else { encoded }
 }
 
 /// The properties to show to clients; `None` if nothing has to be hidden.
 #[must_use]
 pub fn shown(properties: &Bytes) -> Option<Bytes> {
-    if !is_marked(properties) {
+    if !mark::is_set(properties) {
         return None;
     }
     let parsed = Properties::parse(properties).ok()?;
@@ -167,7 +166,7 @@ mod tests {
     fn wishes_for_notices_are_marked_and_clients_see_them_without_the_mark() {
         let asking = properties(&FieldTable::from([(notify::HEADER, Value::from("q"))]));
         let kept = kept(&asking);
-        assert!(is_marked(&kept) && is_marked(&with_headers(&kept, asking.to_builder())));
+        assert!(mark::is_set(&kept) && mark::is_set(&with_headers(&kept, asking.to_builder())));
         assert_eq!(shown(&kept).as_ref(), Some(asking.as_bytes()));
     }
 
@@ -175,7 +174,7 @@ mod tests {
     fn a_client_cannot_make_the_broker_hide_or_rewrite_anything() {
         let plain = properties(&FieldTable::from([("x", Value::from(1))]));
         assert!(!are_asked_for(&plain));
-        let odd = Properties::parse(&marked(plain.as_bytes())).unwrap();
+        let odd = Properties::parse(&mark::set(plain.as_bytes())).unwrap();
         assert!(are_asked_for(&odd));
         assert_eq!(kept(&odd), *plain.as_bytes());
     }

@@ -6,7 +6,7 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_catalog::Arguments;
-use warren_shard::{delay, order};
+use warren_convert::amqp091::{delay, schedule};
 
 use super::copies;
 use crate::arguments::from_wire;
@@ -45,8 +45,8 @@ impl<'m> Routed<'m> {
 
     /// Whether it changes messages that a delayed-message exchange holds back.
     pub(super) fn is_order(&self) -> bool {
-        let read = |properties: &&Properties| matches!(order::read(properties), Ok(Some(_)));
-        self.properties.filter(|properties| order::is_likely(properties.as_bytes())).is_some_and(|it| read(&it))
+        let read = |properties: &&Properties| matches!(schedule::read(properties), Ok(Some(_)));
+        self.properties.filter(|properties| schedule::is_likely(properties.as_bytes())).is_some_and(|it| read(&it))
     }
 }
 

@@ -23,8 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Clock, Damage, Moment, Process, QueueId, RemoteQueue};
+use warren_replication::types::{Clock, Damage, Moment, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage};
 

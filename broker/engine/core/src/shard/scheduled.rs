@@ -3,8 +3,8 @@
 //! for it.
 
 use bytes::Bytes;
-use warren_amqp::Properties;
-use warren_replication::message::Message;
+use warren_convert::amqp091::BARE;
+use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::Scheduled;
@@ -92,7 +92,7 @@ fn look(entries: &[Bytes], offset: u64) -> Look {
 }
 
 fn shown(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
-    let id = Properties::parse(&message.properties).ok().and_then(|properties| properties.message_id());
+    let id = BARE.envelope_of(message).id;
     // The entry that they are slices of may be large.
     let copy = |part: &Bytes| Bytes::copy_from_slice(part);
     ScheduledMessage {
@@ -120,7 +120,7 @@ mod tests {
         let store = MemoryStore::default();
         let room = QueueId(1);
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-        let session = Session { process, connection: 1, channel: 1, opened: 0 };
+        let session = Session::new(process, 1, 1, 0);
         let entries: Vec<Bytes> = (1..=5u64)
             .map(|index| {
                 let first = (index - 1) * 2;
@@ -137,7 +137,7 @@ mod tests {
                 });
                 let records = [Record::Publish { session, floor: 1, runs: vec![(first + 1, first + 2)] }];
                 let position = Position { epoch: Epoch(1), index: Index(index) };
-                Entry::encode(position, Offset(first), 1, &records, &messages)
+                Entry::encode(record::Layout::Table, position, Offset(first), 1, &records, &messages)
             })
             .collect();
         store.write(&[(room, Some(Write::Append { first: Index(1), entries }))]).unwrap();

@@ -14,8 +14,9 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
 use warren_replication::types::{
     Assignment, Boot, Damage, Epoch, Incarnation, Index, NodeId, Offset, Process, QueueId, Session, Version,
@@ -149,7 +150,7 @@ impl Node {
         let shards = Shards::start(ShardsConfig {
             me,
             count: 2,
-            settings: warren_shard::Settings::default(),
+            settings: warren_shard::Settings::new(warren_convert::amqp091::BARE),
             store,
             catalog: catalog.clone(),
             transfers: mpsc::unbounded_channel().0,
@@ -200,7 +201,7 @@ impl<'a> Client<'a> {
     fn connect(node: &'a Node) -> Self {
         let (to, events) = mpsc::unbounded_channel();
         node.shards.register(CONNECTION, to);
-        let session = Session { process: node.process, connection: CONNECTION, channel: CHANNEL, opened: 0 };
+        let session = Session::new(node.process, CONNECTION, CHANNEL, 0);
         Self {
             node,
             events,
@@ -239,6 +240,7 @@ impl<'a> Client<'a> {
             site: None,
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         self.node.shards.submit(vec![(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
@@ -258,7 +260,8 @@ impl<'a> Client<'a> {
             let mut acks = Vec::new();
             for (_, event) in events {
                 match event {
-                    ToChannel::Confirmed(_, ranges) => {
+                    ToChannel::Confirmed(_, confirms) => {
+                        let ranges: Vec<(u64, u64)> = confirms.iter().map(|confirm| confirm.range()).collect();
                         self.unconfirmed
                             .retain(|sequence| !ranges.iter().any(|(first, last)| (first..=last).contains(&sequence)));
                     }

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
+use warren_convert::amqp091::notify;
+use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
-use warren_replication::message::Message;
-use warren_shard::notify;
 
 use crate::first_death;
 use crate::routing::copies;
@@ -66,12 +66,12 @@ pub(super) fn of(
             break written;
         }
     };
-    Message {
-        exchange: to.exchange.clone(),
-        routing_key: to.routing_key.clone().unwrap_or_else(|| message.routing_key.clone()),
+    Message::bare(
+        to.exchange.clone(),
+        to.routing_key.clone().unwrap_or_else(|| message.routing_key.clone()),
         properties,
-        body: message.body.clone(),
-    }
+        message.body.clone(),
+    )
 }
 
 /// Adds a death to a message's headers.
@@ -229,7 +229,7 @@ mod tests {
 
     fn message(routing_key: &'static str, properties: PropertiesBuilder) -> Message {
         let properties = properties.encode();
-        Message { exchange: Bytes::new(), routing_key: routing_key.into(), properties, body: "x".into() }
+        Message::bare(Bytes::new(), routing_key.into(), properties, "x".into())
     }
 
     fn with(fields: FieldTable) -> PropertiesBuilder {
@@ -314,8 +314,7 @@ mod tests {
     fn blind_copies_go_on_unseen() {
         let headers_of = |fields| Properties::parse(&with(fields).encode()).unwrap();
         let published = copies::kept(&headers_of(FieldTable::from([("BCC", keys(&["b"])), ("CC", keys(&["c"]))])));
-        let message =
-            Message { exchange: Bytes::new(), routing_key: "k".into(), properties: published, body: "x".into() };
+        let message = Message::bare(Bytes::new(), "k".into(), published, "x".into());
         let dead = of(&message, "q", Reason::Expired, &to("dlx", None), TIME);
         assert_eq!(copies::keys(&headers(&dead)).unwrap(), ["c", "b"]);
         let shown = copies::shown(&dead.properties).unwrap();

@@ -9,9 +9,10 @@ use smallvec::SmallVec;
 use tracing::warn;
 use warren_amqp::Properties;
 use warren_catalog::{Queue, State, Value};
+use warren_convert::amqp091::{self, mark};
+use warren_message::{Message, Origin, RemoteQueue};
 use warren_queue::{DeadLetter, Reason};
-use warren_replication::message::Message;
-use warren_replication::types::{Epoch, Offset, QueueId, Session};
+use warren_replication::types::{Confirm, Epoch, Offset, QueueId, Session};
 use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers};
 
 use super::{Moves, Reports, death, notice};
@@ -40,6 +41,20 @@ struct Moving {
 }
 
 impl Moving {
+    /// The identity by which a target recognizes this attempt if the source's next leader repeats it. A
+    /// message, its final notification and the one that it is still waiting may all go to one queue.
+    fn origin(&self) -> Option<Origin> {
+        let Transfer { offset, floor, reason, .. } = self.transfer;
+        let purpose = match reason {
+            _ if !self.is_notice => *b"transfer",
+            Reason::Waiting => *b"waiting ",
+            _ => *b"outcome ",
+        };
+        let session = u128::from(u64::from_be_bytes(purpose)) << 64 | u128::from(self.source.0);
+        // Positions count from 1.
+        Some(Origin { queue: RemoteQueue::session(session), sequence: offset.0 + 1, floor: floor?.0 + 1 })
+    }
+
     /// Whether the transfer is complete if this attempt succeeds.
     fn is_last(&self) -> bool {
         self.transfer.resumption.as_ref().is_none_or(|resumption| resumption.is_last)
@@ -150,7 +165,9 @@ impl Mover {
             };
             self.sources.entry(queue).or_insert_with(|| Source { epoch, blocked: FxHashSet::default() }).epoch = epoch;
             let dead_letter = dead_letter.map(Arc::new);
-            for transfer in transfers {
+            for mut transfer in transfers {
+                // Deaths and notifications are recorded in AMQP 0-9-1 headers.
+                amqp091::convert(&mut transfer.message);
                 let progress = transfer.resumption.as_ref().map(|resumption| &resumption.progress);
                 let moving = Moving {
                     source: queue,
@@ -171,7 +188,8 @@ impl Mover {
     pub(super) fn answers(&mut self, catalog: &State, now: Instant, answers: Vec<(u16, ToChannel)>) {
         for (_, answer) in answers {
             let (queue, ranges, refused) = match answer {
-                ToChannel::Confirmed(queue, ranges) | ToChannel::Missed(queue, ranges) => (queue, ranges, false),
+                ToChannel::Confirmed(queue, confirms) => (queue, confirms.iter().map(Confirm::range).collect(), false),
+                ToChannel::Missed(queue, ranges) => (queue, ranges, false),
                 ToChannel::Refused(queue, ranges) => (queue, ranges, true),
                 _ => continue,
             };
@@ -202,7 +220,7 @@ impl Mover {
         } else {
             self.route(catalog, now, &moving)
         };
-        let (message, mut targets) = match routed {
+        let (mut message, mut targets) = match routed {
             Ok(routed) => routed,
             Err(why) => return self.without_route(catalog, now, moving, why),
         };
@@ -217,6 +235,11 @@ impl Mover {
             !waits
         });
         let Some((last, others)) = targets.split_last() else { return self.finish(catalog, now, moving) };
+        if let Some(origin) = moving.origin() {
+            let mut envelope = amqp091::envelope(&message.properties);
+            envelope.annotations.sender.origin = Some(origin);
+            message.envelope = envelope.encode();
+        }
         self.sequence += 1;
         for target in others {
             self.batch.publish(*target, self.session, self.sequence, message.clone());
@@ -319,7 +342,7 @@ impl Mover {
             let progress = Progress { is_notice: moving.is_notice, routed: moving.routed.as_slice().into() };
             let deferral = Deferral { offset: *offset, obstacles: moving.obstacles, progress };
             self.deferred.entry(leader).or_default().push(deferral);
-        } else if !moving.is_notice && moving.is_last() && *reason != Reason::Due && message.is_marked() {
+        } else if !moving.is_notice && moving.is_last() && *reason != Reason::Due && mark::is_set(&message.properties) {
             self.start(catalog, now, Moving { is_notice: true, routed: SmallVec::new(), ..moving });
         } else {
             self.arrived.entry(leader).or_default().push(*offset);

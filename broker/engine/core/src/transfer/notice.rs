@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+use warren_convert::amqp091::notify;
+use warren_message::Message;
 use warren_queue::Reason;
-use warren_replication::message::Message;
-use warren_shard::notify;
 
 /// The notice for the default exchange; `None` if the publisher wants none.
 pub(super) fn of(message: &Message, queue: &str, reason: Reason) -> Option<Message> {
@@ -27,5 +27,5 @@ pub(super) fn of(message: &Message, queue: &str, reason: Reason) -> Option<Messa
         kind: Some(Bytes::from_static(b"outcome")),
         ..PropertiesBuilder::default()
     };
-    Some(Message { exchange: Bytes::new(), routing_key: wish.queue, properties: notice.encode(), body: Bytes::new() })
+    Some(Message::bare(Bytes::new(), wish.queue, notice.encode(), Bytes::new()))
 }

@@ -26,7 +26,7 @@ pub async fn run(
     longest_properties: usize,
     report: impl Fn(Reports) + Send,
 ) {
-    let session = Session { process: me, connection: CONNECTION, channel: 0, opened: 0 };
+    let session = Session::new(me, CONNECTION, 0, 0);
     let mut mover = Mover::new(session, routing, longest_properties);
     let (to, mut answers) = mpsc::unbounded_channel();
     queues.register(CONNECTION, to);

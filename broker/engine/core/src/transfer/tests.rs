@@ -9,8 +9,10 @@ use warren_catalog::{
     Addresses, Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, State,
     Value,
 };
+use warren_convert::amqp091::mark;
+use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
-use warren_replication::message::{Message, marked};
+use warren_replication::types::Confirm;
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
 use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Resumption, ToChannel, Transfer, Transfers};
 
@@ -37,7 +39,7 @@ type Given = (QueueId, u64, Message);
 impl World {
     fn new() -> Self {
         let routes = Arc::new(Routes::new());
-        let session = Session { process: ME, connection: 9, channel: 0, opened: 0 };
+        let session = Session::new(ME, 9, 0, 0);
         let mover = Mover::new(session, Arc::clone(&routes) as _, usize::MAX);
         let mut world = Self {
             state: State::default(),
@@ -105,7 +107,7 @@ impl World {
     }
 
     fn confirm(&mut self, queue: QueueId, sequence: u64) {
-        self.answer(ToChannel::Confirmed(queue, vec![(sequence, sequence)]));
+        self.answer(ToChannel::Confirmed(queue, vec![Confirm { first: sequence, last: sequence, offset: None }]));
     }
 
     fn take(&mut self) -> (Vec<Given>, Vec<(QueueId, Vec<u64>)>) {
@@ -150,8 +152,8 @@ fn to(exchange: &'static str, key: Option<&'static str>) -> DeadLetter {
 
 fn dead(offset: u64, reason: Reason) -> Transfer {
     let properties = PropertiesBuilder::default().encode();
-    let message = Message { exchange: "x".into(), routing_key: "k".into(), properties, body: "body".into() };
-    Transfer { offset: Offset(offset), reason, count: 0, message, resumption: None }
+    let message = Message::bare("x".into(), "k".into(), properties, "body".into());
+    Transfer { offset: Offset(offset), reason, count: 0, message, floor: None, resumption: None }
 }
 
 #[test]
@@ -172,13 +174,29 @@ fn a_message_has_arrived_when_all_its_queues_have_confirmed_it() {
     );
     assert!(Properties::parse(&message.properties).unwrap().headers().unwrap().get("x-death").is_some());
 
-    world.answer(ToChannel::Confirmed(one, vec![(1, 2)]));
+    world.answer(ToChannel::Confirmed(one, vec![Confirm { first: 1, last: 2, offset: None }]));
     assert_eq!(world.told(), (vec![], vec![]));
     world.confirm(two, 2);
     assert_eq!(world.told(), (vec![], vec![(source, vec![8])]));
     world.confirm(two, 2);
     world.confirm(two, 1);
     assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+}
+
+#[test]
+fn another_mover_gives_a_repeated_transfer_the_same_origin() {
+    let origins = |floor| {
+        let mut world = World::new();
+        let (source, _) = (world.queue("source"), world.queue("target"));
+        let transfers = [7, 8].map(|offset| Transfer { floor, ..dead(offset, Reason::Rejected) });
+        world.moves(source, Some(to("", Some("target"))), transfers.into());
+        let given = world.take().0.into_iter();
+        given.map(|(.., mut message)| message.envelope.take_sender()?.origin).collect::<Vec<_>>()
+    };
+    let first = origins(Some(Offset(5)));
+    assert_eq!(first.iter().flatten().map(|it| (it.sequence, it.floor)).collect::<Vec<_>>(), [(8, 6), (9, 6)]);
+    assert_eq!(origins(Some(Offset(5))), first);
+    assert_eq!(origins(None), [None, None], "earlier releases cannot read envelopes");
 }
 
 #[test]
@@ -350,7 +368,7 @@ fn watched(offset: u64, reason: Reason) -> Transfer {
     let properties =
         PropertiesBuilder { headers: Some(headers), message_id: Some("m".into()), ..PropertiesBuilder::default() };
     let mut transfer = dead(offset, reason);
-    transfer.message.properties = marked(&properties.encode());
+    transfer.message.properties = mark::set(&properties.encode());
     transfer
 }
 
@@ -398,7 +416,7 @@ fn the_notice_follows_the_dead_letter_which_asks_for_no_other() {
     let (given, _) = world.take();
     let [(place, 1, letter)] = &given[..] else { panic!("{given:?}") };
     let headers = Properties::parse(&letter.properties).unwrap().headers().unwrap();
-    assert_eq!((*place, letter.is_marked(), headers.get("x-notify")), (grave, false, None));
+    assert_eq!((*place, mark::is_set(&letter.properties), headers.get("x-notify")), (grave, false, None));
     world.confirm(grave, 1);
     assert_eq!(world.told(), (vec![heard.0], vec![]));
     // What refuses the notice does not get the letter again.

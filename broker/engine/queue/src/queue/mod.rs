@@ -7,6 +7,7 @@
 //! or *leaving* (its settle or return is on its way into the log). It is leaving until that record
 //! is committed, so nothing has to be undone when a commit takes long.
 
+mod consumers;
 mod demands;
 mod invariants;
 mod notices;
@@ -18,7 +19,7 @@ use std::hash::Hash;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-use crate::consumers::{Consumers, ExclusiveUse, Options, Window};
+use crate::consumers::{Consumers, Window};
 use crate::lanes::Lanes;
 use crate::rules::{Kind, Rules};
 use crate::sizes::Sizes;
@@ -254,84 +255,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// exactly, and each of the others as `mean` bytes.
     pub fn weigh(&mut self, sample: &[(u64, u32)], mean: u32) {
         self.sizes.weigh(sample, mean);
-    }
-
-    /// Attaches a consumer behind the others. If it is attached already, it is renewed: its
-    /// delivery window is empty again, and it is no longer suspended.
-    ///
-    /// # Errors
-    /// [`ExclusiveUse`] if another consumer has the queue exclusively, or if this one wants that
-    /// and there are others.
-    pub fn attach(&mut self, key: K, options: Options) -> Result<(), ExclusiveUse> {
-        self.consumers.attach(key, options)?;
-        if self.open {
-            self.consumers.succeed_active();
-        }
-        Ok(())
-    }
-
-    /// Detaches a consumer. The messages that it holds stay held. False if it was not attached, or
-    /// is a link of another site.
-    pub fn detach(&mut self, key: &K) -> bool {
-        let was = self.consumers.detach(key);
-        if self.open {
-            self.consumers.succeed_active();
-        }
-        was
-    }
-
-    /// Limits the messages that a consumer holds, in addition to its prefetch, until it is attached
-    /// again. A share of 0 pauses it.
-    pub fn set_share(&mut self, key: &K, share: Option<u32>) {
-        self.consumers.set_share(key, share);
-    }
-
-    /// Stops deliveries to a consumer until it is attached again.
-    pub fn suspend(&mut self, key: &K) {
-        self.consumers.suspend(key);
-    }
-
-    /// Whether this consumer is attached.
-    #[must_use]
-    pub fn is_attached(&self, key: &K) -> bool {
-        self.consumers.is_attached(key)
-    }
-
-    /// The attached consumers, in the order in which they were attached.
-    #[must_use]
-    pub fn consumers(&self) -> Vec<K> {
-        self.consumers.keys()
-    }
-
-    /// The single active consumer, or the one that has the queue exclusively.
-    #[must_use]
-    pub fn sole_consumer(&self) -> Option<K> {
-        self.consumers.sole()
-    }
-
-    /// Numbers attachments and activations from here on, above those of all earlier leaders.
-    pub fn number_consumers_from(&mut self, first: u64) {
-        self.consumers.number_from(first);
-    }
-
-    /// The numbers of a consumer's attachment and of its activation as the single active consumer.
-    /// The second is 0 if it was never active.
-    #[must_use]
-    pub fn standing(&self, key: &K) -> Option<(u64, u64)> {
-        self.consumers.standing(key)
-    }
-
-    /// Restores the [`Queue::standing`] that an earlier leader gave a consumer. It is ignored if it is 0,
-    /// and once the queue is open: a late consumer has lost its place.
-    pub fn restore_standing(&mut self, key: &K, standing: (u64, u64)) {
-        if !self.open && standing.0 != 0 {
-            self.consumers.restore_standing(key, standing);
-        }
-    }
-
-    /// This many deliveries to the consumer were written to its socket.
-    pub fn written(&mut self, key: &K, messages: u32) {
-        self.consumers.written(key, messages);
     }
 
     /// Whether some consumer has room for a message.

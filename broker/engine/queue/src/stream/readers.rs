@@ -8,6 +8,7 @@ use std::hash::Hash;
 use rustc_hash::FxHashMap;
 
 use crate::consumers::Window;
+use crate::credit::Credit;
 
 /// What a reader may get next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +42,10 @@ enum Waits {
 struct Reader {
     /// The offset of its next message.
     next: u64,
-    /// How many unacknowledged messages it may have.
+    /// How many unacknowledged messages it may have; 0 means any number.
     prefetch: u32,
     unacked: u32,
+    credit: Credit,
     /// Sizes of the messages not yet written to the socket, oldest first.
     unwritten: VecDeque<u32>,
     unwritten_bytes: u64,
@@ -53,8 +55,9 @@ struct Reader {
 impl Reader {
     /// How many messages and bytes it has room for.
     fn room(&self, window: Window) -> (usize, u64) {
-        let credit = self.prefetch.saturating_sub(self.unacked) as usize;
-        let messages = credit.min(window.messages.saturating_sub(self.unwritten.len()));
+        let prefetch = if self.prefetch == 0 { u32::MAX } else { self.prefetch.saturating_sub(self.unacked) };
+        let messages =
+            (prefetch.min(self.credit.left()) as usize).min(window.messages.saturating_sub(self.unwritten.len()));
         (messages, window.bytes.saturating_sub(self.unwritten_bytes))
     }
 
@@ -149,6 +152,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
             next: next.unwrap_or(0),
             prefetch,
             unacked,
+            credit: Credit::default(),
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
             waits: Waits::Place,
@@ -200,6 +204,22 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         self.wait_for_turn(*key);
     }
 
+    /// Limits a reader to `credit` more messages, counted from the first `received` since it was last attached.
+    pub fn grant(&mut self, key: &K, received: u32, credit: u32) {
+        let Some(reader) = self.readers.get_mut(key) else { return };
+        reader.credit.grant(received, credit);
+        self.wait_for_turn(*key);
+    }
+
+    /// Ends the credit of a reader at the end of the log. Returns whether it has no credit left.
+    pub fn drain(&mut self, key: &K) -> bool {
+        let Some(reader) = self.readers.get_mut(key) else { return true };
+        if reader.waits == Waits::End {
+            reader.credit.drain();
+        }
+        reader.credit.left() == 0
+    }
+
     /// Messages below `end` may be read from now on.
     pub fn extend(&mut self, end: u64) {
         if end <= self.end {
@@ -220,8 +240,13 @@ impl<K: Copy + Eq + Hash> Readers<K> {
             let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.waits == Waits::Turn) else {
                 continue;
             };
-            reader.waits = Waits::Fetch;
             let (messages, bytes) = reader.room(self.window);
+            // Its credit may have been lowered while it waited.
+            if messages == 0 {
+                reader.waits = Waits::Room;
+                continue;
+            }
+            reader.waits = Waits::Fetch;
             return Some(Turn { key, next: reader.next, messages, bytes });
         }
         None
@@ -232,6 +257,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
     pub fn gave(&mut self, key: &K, weights: impl Iterator<Item = u32>, next: u64, starved: bool) {
         let Some(reader) = self.readers.get_mut(key) else { return };
         for weight in weights {
+            reader.credit.spend();
             reader.unwritten.push_back(weight);
             reader.unwritten_bytes += u64::from(weight);
             reader.unacked = reader.unacked.saturating_add(1);

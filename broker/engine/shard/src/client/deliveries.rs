@@ -1,8 +1,9 @@
 //! The way of deliveries through an entry node: from the leader to a channel, and back as written,
 //! settled or returned.
 
+use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, Delivery, ReadFrom, ToLeader};
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 
 use super::held::HeldState;
@@ -32,11 +33,11 @@ impl QueueClient {
 
     /// A stream's consumer acknowledged messages, so the leader may send it as many more. It never
     /// holds any.
-    pub(super) fn credit(&mut self, key: ConsumerKey, messages: u32) {
+    pub(super) fn acknowledged(&mut self, key: ConsumerKey, messages: u32) {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         let Some(reading) = &mut consumer.spec.reading else { return };
         reading.unacked = reading.unacked.saturating_sub(messages);
-        self.say(ToLeader::Credit { consumer: key, messages });
+        self.say(ToLeader::Acknowledged { consumer: key, messages });
     }
 
     pub(super) fn settle(&mut self, mut offsets: Vec<Offset>, reason: SettleReason) {
@@ -118,6 +119,7 @@ impl QueueClient {
             return self.bounce(delivery);
         };
         consumer.unwritten += 1;
+        consumer.spend(1);
         if consumer.spec.no_ack {
             consumer.unsettled.push_back(delivery.offset.0);
         }
@@ -150,6 +152,7 @@ impl QueueClient {
         }
         reading.unacked = reading.unacked.saturating_add(messages.len() as u32);
         consumer.unwritten += messages.len() as u64;
+        consumer.spend(messages.len() as u32);
         let event = ToChannel::Read { queue, consumer: key.number, messages };
         replies.push((key.connection, key.channel, event));
     }

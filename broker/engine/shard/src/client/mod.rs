@@ -4,9 +4,11 @@
 //! it can repeat all of that to the next leader, or over the next link.
 
 mod channels;
+mod credit;
 mod deliveries;
 mod held;
 mod publishers;
+mod questions;
 mod shares;
 mod slack;
 
@@ -14,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
-use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Held, ONLY_WAITS, ToEntry, ToLeader};
+use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Held, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Moment, NodeId, Offset, QueueId, Session};
 
@@ -23,6 +25,7 @@ use crate::step::{Local, ToChannel};
 use channels::Channels;
 use held::{HeldMessages, HeldState};
 use publishers::Publishers;
+use questions::{Asked, Question};
 use slack::Slack;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,35 +47,10 @@ struct Consumer {
     written: u32,
     /// With `no-ack`: messages to settle as soon as they are written.
     unsettled: VecDeque<u64>,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Question {
-    connection: u64,
-    channel: u16,
-    request: u64,
-    asked: Asked,
-    /// The value of [`QueueClient::bounced`] when it was asked.
-    bounced: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Asked {
-    Purge,
-    Count,
-    Barrier,
-    Close { if_unused: bool, if_empty: bool },
-}
-
-impl Asked {
-    /// The message that asks it, under a number of this node.
-    fn message(self, request: u64) -> ToLeader {
-        match self {
-            Self::Purge => ToLeader::Purge { request },
-            Self::Count | Self::Barrier => ToLeader::Count { request },
-            Self::Close { if_unused, if_empty } => ToLeader::Close { request, if_unused, if_empty },
-        }
-    }
+    /// Deliveries since the leader last attached it, modulo 2³².
+    received: u32,
+    /// Its last flow was a drain, which is complete.
+    is_drained: bool,
 }
 
 /// Answers to channels of this node: connection, channel, event.
@@ -98,7 +76,7 @@ pub(crate) struct QueueClient {
     outdated: FxHashMap<u64, Vec<ConsumerKey>>,
     gets: BTreeMap<u64, ConsumerKey>,
     questions: BTreeMap<u64, Question>,
-    next_question: u64,
+    last_question: u64,
     /// How many deliveries have gone back because their consumer was gone.
     bounced: u64,
     /// Answers of this turn, in case the lease turns out to be lost.
@@ -165,7 +143,7 @@ impl QueueClient {
         self.void_reports();
         for consumer in self.consumers.values_mut() {
             consumer.unwritten_before += std::mem::take(&mut consumer.unwritten);
-            consumer.written = 0;
+            (consumer.written, consumer.received) = (0, 0);
         }
     }
 
@@ -280,6 +258,8 @@ impl QueueClient {
                     unwritten: 0,
                     written: 0,
                     unsettled: VecDeque::new(),
+                    received: 0,
+                    is_drained: false,
                 };
                 self.next_order += 1;
                 let ConsumerKey { connection, channel, number, .. } = spec.key;
@@ -291,7 +271,11 @@ impl QueueClient {
             }
             Local::Cancel(key) => self.cancel(key),
             Local::Written(key, messages) => self.written(key, messages),
-            Local::Credit(key, messages) => self.credit(key, messages),
+            Local::Acknowledged(key, messages) => self.acknowledged(key, messages),
+            Local::Flow { consumer, credit, drain } => self.set_flow(consumer, credit, drain),
+            Local::Named { connection, channel, request, named } => {
+                self.ask(now, (connection, channel, request), Asked::Named(named));
+            }
             Local::Share(key, share) => self.set_share(now, key, share),
             Local::Settle(offsets, reason) => self.settle(offsets, reason),
             Local::Return(offsets) => self.returned(offsets, true),
@@ -301,34 +285,18 @@ impl QueueClient {
                 self.say(ToLeader::Get { key });
             }
             Local::Purge { connection, channel, request } => {
-                self.ask(connection, channel, request, Asked::Purge);
+                self.ask(now, (connection, channel, request), Asked::Purge);
             }
             Local::Count { connection, channel, request } => {
-                self.ask(connection, channel, request, Asked::Count);
+                self.ask(now, (connection, channel, request), Asked::Count);
             }
-            Local::Barrier { connection, channel, request } => self.ask(connection, channel, request, Asked::Barrier),
+            Local::Barrier { connection, channel, request } => {
+                self.ask(now, (connection, channel, request), Asked::Barrier)
+            }
             Local::Close { connection, channel, request, if_unused, if_empty } => {
-                self.ask(connection, channel, request, Asked::Close { if_unused, if_empty });
+                self.ask(now, (connection, channel, request), Asked::Close { if_unused, if_empty });
             }
         }
-    }
-
-    fn ask(&mut self, connection: u64, channel: u16, request: u64, asked: Asked) {
-        let number = self.next_question | if asked == Asked::Barrier { ONLY_WAITS } else { 0 };
-        self.next_question += 1;
-        self.wait_for_answer(number, Question { connection, channel, request, asked, bounced: self.bounced });
-        self.say(asked.message(number));
-    }
-
-    fn wait_for_answer(&mut self, number: u64, question: Question) {
-        self.questions.insert(number, question);
-        self.channels.of((question.connection, question.channel)).questions.insert(number);
-    }
-
-    fn answered(&mut self, number: u64) -> Option<Question> {
-        let question = self.questions.remove(&number)?;
-        self.channels.end((question.connection, question.channel), |channel| _ = channel.questions.remove(&number));
-        Some(question)
     }
 
     /// Notes who waits for the answer to a get.
@@ -399,8 +367,8 @@ impl QueueClient {
         self.heard = now;
         self.patience = settings.resend_after;
         match message {
-            ToEntry::Confirmed { session, ranges } => self.publishers.answer(session, &ranges, true),
-            ToEntry::Refused { session, ranges } => self.publishers.refuse(session, &ranges),
+            ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
+            ToEntry::Refused { session, ranges } => self.publishers.refuse(session, &ranges, &settings.bare),
             ToEntry::Again { session, from } => {
                 self.publishers.again(now, session, from, settings, &mut self.out);
             }
@@ -444,6 +412,10 @@ impl QueueClient {
                 }
             }
             ToEntry::Demand { consumer, limit, has_backlog } => self.demand(consumer, limit, has_backlog, replies),
+            ToEntry::Drained { consumer, flow } => self.drained(consumer, flow, replies),
+            ToEntry::Named { request, answer } => {
+                self.reply(request, replies, |request| ToChannel::Named { request, answer });
+            }
             ToEntry::Empty { key, .. } => {
                 if self.got(key) {
                     self.just_empty.push(key);
@@ -474,18 +446,6 @@ impl QueueClient {
             ToEntry::Closed { request, closing } => {
                 self.reply(request, replies, |request| ToChannel::Closed { request, closing });
             }
-        }
-    }
-
-    fn reply(&mut self, request: u64, replies: &mut Replies, event: impl Fn(u64) -> ToChannel) {
-        if let Some(question) = self.answered(request) {
-            // A delivery has been sent back since and may not have arrived yet, so the leader is
-            // asked again after it.
-            if question.asked == Asked::Barrier && question.bounced != self.bounced {
-                return self.ask(question.connection, question.channel, question.request, Asked::Barrier);
-            }
-            self.just_answered.push((request, question));
-            replies.push((question.connection, question.channel, event(question.request)));
         }
     }
 
@@ -536,6 +496,7 @@ impl QueueClient {
     pub(crate) fn unsay(&mut self, reply: &ToChannel) -> bool {
         match reply {
             ToChannel::Deliver { consumer, offset, .. } => {
+                self.refund(*consumer);
                 if let Some(consumer) = self.consumers.get_mut(consumer) {
                     consumer.unwritten = consumer.unwritten.saturating_sub(1);
                     consumer.unsettled.retain(|unsettled| *unsettled != offset.0);
@@ -559,9 +520,8 @@ impl QueueClient {
             }
             ToChannel::Purged { request, .. } | ToChannel::Counted { request, .. } => {
                 let found = self.just_answered.iter().find(|(_, question)| question.request == *request);
-                let Some(&(request, question)) = found else { return false };
-                self.wait_for_answer(request, question);
-                self.say(question.asked.message(request));
+                let Some((number, question)) = found.cloned() else { return false };
+                self.send_question(number, question);
                 true
             }
             _ => false,

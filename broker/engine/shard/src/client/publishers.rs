@@ -5,13 +5,11 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
+use warren_message::{BareFormat, Message};
 use warren_queue_messages::ToLeader;
-use warren_replication::message::Message;
-use warren_replication::types::{Moment, QueueId, Session};
+use warren_replication::types::{Confirm, Moment, QueueId, Session};
 
 use super::Replies;
-use crate::order;
 use crate::settings::Settings;
 use crate::step::ToChannel;
 
@@ -24,20 +22,22 @@ struct Publish {
 }
 
 impl Publish {
-    /// Whether it was to change messages of a waiting room.
-    fn is_order(&self) -> bool {
-        let properties = &self.message.properties;
-        order::is_likely(properties)
-            && Properties::parse(properties).is_ok_and(|properties| matches!(order::read(&properties), Ok(Some(_))))
+    fn last_sequence(&self) -> u64 {
+        last_sequence(self.sequence, &self.message)
     }
 }
 
-/// What the leader has done with a publish.
-enum Answer {
-    Confirmed,
-    Refused,
-    /// It was an order, and found no message.
-    Missed,
+fn last_sequence(first: u64, message: &Message) -> u64 {
+    first + (message.span() - 1)
+}
+
+/// The answers of one turn.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Answers {
+    confirmed: Vec<Confirm>,
+    refused: Vec<(u64, u64)>,
+    /// Schedule commands that found no message.
+    missed: Vec<(u64, u64)>,
 }
 
 /// One session's publishes to this queue.
@@ -49,10 +49,7 @@ struct Publisher {
     last: u64,
     /// Its channel is closed, so the session ends when nothing is pending.
     closed: bool,
-    /// This turn's answers.
-    confirmed: Vec<(u64, u64)>,
-    refused: Vec<(u64, u64)>,
-    missed: Vec<(u64, u64)>,
+    answers: Answers,
     /// The last request of the leader to send again from a sequence number, and when it was
     /// followed.
     again: Option<(u64, Moment)>,
@@ -65,7 +62,7 @@ impl Publisher {
         let start = self.pending.partition_point(|p| p.sequence < from);
         // Publishes below the floor need no predecessor (§4.8).
         let mut prev = match start.checked_sub(1) {
-            Some(before) => self.pending[before].sequence,
+            Some(before) => self.pending[before].last_sequence(),
             None => floor - 1,
         };
         let mut messages = Vec::new();
@@ -73,7 +70,7 @@ impl Publisher {
         for publish in self.pending.range(start..) {
             if bytes >= settings.resend_bytes {
                 let batch: Vec<(u64, Message)> = std::mem::take(&mut messages);
-                let last = batch.last().map_or(prev, |(sequence, _)| *sequence);
+                let last = batch.last().map_or(prev, |(sequence, message)| last_sequence(*sequence, message));
                 out.push(ToLeader::Publish { session, floor, prev, messages: batch });
                 prev = last;
                 bytes = 0;
@@ -98,10 +95,10 @@ pub(super) struct Publishers {
     ended: VecDeque<Session>,
 }
 
-fn add(ranges: &mut Vec<(u64, u64)>, sequence: u64) {
+fn add(ranges: &mut Vec<(u64, u64)>, publish: &Publish) {
     match ranges.last_mut() {
-        Some((_, last)) if *last + 1 == sequence => *last = sequence,
-        _ => ranges.push((sequence, sequence)),
+        Some((_, last)) if *last + 1 == publish.sequence => *last = publish.last_sequence(),
+        _ => ranges.push((publish.sequence, publish.last_sequence())),
     }
 }
 
@@ -128,9 +125,9 @@ impl Publishers {
 
     /// Keeps the publishes, and returns the message that sends them to the leader.
     pub(super) fn publish(&mut self, now: Moment, session: Session, messages: Vec<(u64, Message)>) -> Option<ToLeader> {
-        let (last, _) = messages.last()?;
+        let last = messages.last().map(|(sequence, message)| last_sequence(*sequence, message))?;
         let publisher = self.sessions.entry(session).or_default();
-        let prev = std::mem::replace(&mut publisher.last, *last);
+        let prev = std::mem::replace(&mut publisher.last, last);
         self.pending += messages.len();
         publisher.pending.extend(messages.iter().map(|(sequence, message)| Publish {
             sequence: *sequence,
@@ -182,45 +179,49 @@ impl Publishers {
         out.extend(self.ended.iter().map(|session| ToLeader::EndSession { session: *session }));
     }
 
-    /// The leader has answered publishes. Each is passed on exactly once, even if the answer is
-    /// repeated.
-    pub(super) fn answer(&mut self, session: Session, ranges: &[(u64, u64)], confirmed: bool) {
-        self.sort(session, ranges, |_| if confirmed { Answer::Confirmed } else { Answer::Refused });
-    }
-
-    /// The leader has refused publishes. An order to a waiting room is refused only if it finds no
-    /// message.
-    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)]) {
-        self.sort(session, ranges, |publish| if publish.is_order() { Answer::Missed } else { Answer::Refused });
-    }
-
-    fn sort(&mut self, session: Session, ranges: &[(u64, u64)], answer: impl Fn(&Publish) -> Answer) {
-        let Some(publisher) = self.sessions.get_mut(&session) else { return };
-        for &(first, last) in ranges {
-            let start = match publisher.pending.front() {
-                Some(front) if front.sequence >= first => 0,
-                _ => publisher.pending.partition_point(|p| p.sequence < first),
-            };
-            let mut end = start;
-            while let Some(publish) = publisher.pending.get(end).filter(|p| p.sequence <= last) {
-                let told = match answer(publish) {
-                    Answer::Confirmed => &mut publisher.confirmed,
-                    Answer::Refused => &mut publisher.refused,
-                    Answer::Missed => &mut publisher.missed,
-                };
-                add(told, publish.sequence);
-                end += 1;
-            }
-            publisher.pending.drain(start..end);
-            self.pending -= end - start;
+    /// The leader has confirmed publishes.
+    pub(super) fn confirm(&mut self, session: Session, confirms: &[Confirm]) {
+        for confirm in confirms {
+            self.answer(session, confirm.range(), |answers, publish| {
+                let (first, last) = (publish.sequence, publish.last_sequence());
+                Confirm { first, last, offset: confirm.offset_of(first) }.append_to(&mut answers.confirmed);
+            });
         }
-        self.answered.push(session);
+    }
+
+    /// The leader has refused publishes. A schedule command is refused only if it finds no message.
+    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], bare: &BareFormat) {
+        for range in ranges {
+            self.answer(session, *range, |answers, publish| {
+                let is_command = bare.envelope_of(&publish.message).annotations.schedule.is_some();
+                add(if is_command { &mut answers.missed } else { &mut answers.refused }, publish);
+            });
+        }
+    }
+
+    /// Ends the pending publishes in this range. Each is passed on once, even if the answer is repeated.
+    fn answer(&mut self, session: Session, (first, last): (u64, u64), mut add: impl FnMut(&mut Answers, &Publish)) {
+        let Some(Publisher { pending, answers, .. }) = self.sessions.get_mut(&session) else { return };
+        let start = match pending.front() {
+            Some(front) if front.sequence >= first => 0,
+            _ => pending.partition_point(|p| p.sequence < first),
+        };
+        let mut end = start;
+        while let Some(publish) = pending.get(end).filter(|p| p.sequence <= last) {
+            add(answers, publish);
+            end += 1;
+        }
+        pending.drain(start..end);
+        self.pending -= end - start;
+        if self.answered.last() != Some(&session) {
+            self.answered.push(session);
+        }
     }
 
     /// Refuses all pending publishes.
     pub(super) fn refuse_all(&mut self) {
         for session in self.in_order() {
-            self.answer(session, &[(0, u64::MAX)], false);
+            self.answer(session, (0, u64::MAX), |answers, publish| add(&mut answers.refused, publish));
         }
     }
 
@@ -238,7 +239,7 @@ impl Publishers {
                 if now.micros_since(publish.since) < settings.confirm_timeout {
                     break;
                 }
-                add(&mut publisher.refused, publish.sequence);
+                add(&mut publisher.answers.refused, publish);
                 publisher.pending.pop_front();
                 self.pending -= 1;
                 late = true;
@@ -255,9 +256,7 @@ impl Publishers {
         let mut answered = std::mem::take(&mut self.answered);
         for session in answered.drain(..) {
             let Some(publisher) = self.sessions.get_mut(&session) else { continue };
-            let confirmed = std::mem::take(&mut publisher.confirmed);
-            let refused = std::mem::take(&mut publisher.refused);
-            let missed = std::mem::take(&mut publisher.missed);
+            let Answers { confirmed, refused, missed } = std::mem::take(&mut publisher.answers);
             let over = publisher.closed && publisher.pending.is_empty();
             if !confirmed.is_empty() {
                 replies.push((session.connection, session.channel, ToChannel::Confirmed(queue, confirmed)));

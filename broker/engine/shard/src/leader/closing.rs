@@ -73,7 +73,7 @@ impl Leader {
         self.left_unused &= !has_consumers;
         self.usage.set_consumers(has_consumers, log.clock.now);
         if let Some(entry) = self.usage.note(&self.rules, log) {
-            self.questions.noting_usage(entry);
+            self.questions.noting(entry);
         }
     }
 

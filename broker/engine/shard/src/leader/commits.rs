@@ -9,11 +9,11 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::step::Committed;
 use warren_replication::types::{Offset, Process};
 
+use super::succession::Rotation;
 use super::{Leader, number, only};
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
-use crate::dedup_keys;
-use crate::step::{Discard, TraceEvent};
+use crate::step::TraceEvent;
 
 impl Leader {
     /// An entry is committed.
@@ -40,23 +40,15 @@ impl Leader {
             watermark,
             ..
         } = committed;
-        let published_before = self.totals.published;
-        for (session, ranges) in confirmed {
-            self.totals.published += ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
-            self.outboxes.to(session.process).confirm(session, ranges);
-        }
-        if dedup_keys::asks(&self.rules) {
-            // Duplicates are confirmed without an offset. Refused messages that move on have one.
-            let (doomed, end) = (queue_state.doomed(), first_offset.0 + weights.len() as u64);
-            let refused = if refused.is_empty() { 0 } else { doomed.len_below(end) - doomed.len_below(first_offset.0) };
-            let answered = self.totals.published - published_before + refused;
-            self.totals.discard(Discard::Duplicate, answered.saturating_sub(weights.len() as u64));
+        for (session, confirms) in confirmed {
+            self.outboxes.to(session.process).confirm(session, confirms);
         }
         for (session, ranges) in refused {
             self.outboxes.to(session.process).refuse(session, ranges);
         }
         self.gate.committed(queue_state.next_offset().0);
         self.questions.committed(index);
+        self.named.committed(queue_state, &mut self.outboxes);
         let Some(queue) = &mut self.queue else {
             if index >= self.takeover.inherited || mutation::on(Mutation::ServeBeforeInherited) {
                 self.inherit(queue_state, cluster);
@@ -65,14 +57,13 @@ impl Leader {
         };
         if !weights.is_empty() {
             if let Some(entry) = &entry {
-                self.traces.kept(entry, &self.assignment);
+                self.traces.kept(&cluster.settings.bare, entry, &self.assignment);
                 self.supply.bodies.committed(entry, first_offset.0, queue, budget, cluster.settings);
             }
-            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref());
+            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref(), &cluster.settings.bare);
             self.fresh = self.fresh.min(first_offset.0);
         }
         queue.set_watermark(watermark.0);
-        self.totals.settled += settled.iter().map(|range| range.end - range.start).sum::<u64>();
         let mut last: Option<(Process, Vec<Offset>)> = None;
         let moving = !self.moves.is_idle();
         for offset in settled.into_iter().flatten().map(Offset) {
@@ -161,6 +152,9 @@ impl Leader {
         self.supply.inherit(&queue);
         let noted = queue_state.notes().map(Notes::usage).unwrap_or_default();
         self.usage.inherit(noted, self.takeover.is_continuous, &self.rules, cluster.clock());
+        let purges = queue_state.notes().filter(|_| !mutation::on(Mutation::ForgetPurges)).map(Notes::purges);
+        self.recent_purges = purges.unwrap_or_default().to_vec();
+        self.rotation = Rotation::new(queue.next_turn());
         self.queue = Some(queue);
     }
 

@@ -1,5 +1,6 @@
 //! Hands ready messages to gets and consumers.
 
+use warren_message::BareFormat;
 use warren_queue::Kind;
 use warren_queue_messages::{Delivery, ToEntry};
 use warren_replication::mutation::{self, Mutation};
@@ -10,7 +11,7 @@ use crate::bodies::Budget;
 use crate::step::TraceEvent;
 
 impl Leader {
-    pub(super) fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget) {
+    pub(super) fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget, bare: &BareFormat) {
         let Some(queue) = &mut self.queue else { return };
         let delayed = self.rules.kind == Kind::Delayed;
         while let Some(key) = self.questions.first_get() {
@@ -19,7 +20,7 @@ impl Leader {
                     let count = log.queue_state().count(offset);
                     let Some(got) = queue.get(key, weight(&message), count) else { return };
                     let redelivered = got.redelivered;
-                    self.traces.delivered(offset, &message, TraceEvent::Delivered { to: key, redelivered });
+                    self.traces.delivered(bare, offset, &message, TraceEvent::Delivered { to: key, redelivered });
                     self.totals.delivered += 1;
                     self.totals.got += 1;
                     self.totals.redelivered += u64::from(redelivered);
@@ -39,7 +40,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn deliver(&mut self, log: &Log<'_>, budget: &mut Budget) {
+    pub(super) fn deliver(&mut self, log: &Log<'_>, budget: &mut Budget, bare: &BareFormat) {
         let Some(queue) = &mut self.queue else { return };
         let floor = log.queue_state().live().first().map_or(log.queue_state().next_offset(), Offset);
         // Delayed messages are not delivered from here: they move to other queues.
@@ -48,7 +49,7 @@ impl Leader {
             let count = log.queue_state().count(offset);
             let Some(given) = queue.deliver(weight(&message), count) else { return };
             let redelivered = given.redelivered && !mutation::on(Mutation::SayAgainAsNew);
-            self.traces.delivered(offset, &message, TraceEvent::Delivered { to: given.key, redelivered });
+            self.traces.delivered(bare, offset, &message, TraceEvent::Delivered { to: given.key, redelivered });
             self.totals.delivered += 1;
             self.totals.delivered_no_ack += u64::from(given.no_ack);
             self.totals.redelivered += u64::from(redelivered);

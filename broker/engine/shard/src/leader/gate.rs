@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
+use warren_message::{BareFormat, Message};
 use warren_queue::{Overflow, Reason, Rules};
-use warren_replication::message::Message;
 use warren_replication::step::Terms;
 use warren_replication::types::Offset;
 
@@ -65,16 +65,17 @@ impl Leader {
     }
 
     /// The conditions under which these publishes are taken.
-    pub(super) fn terms(&self, messages: &[(u64, Message)], log: &Log<'_>) -> Option<Box<Terms>> {
+    pub(super) fn terms(&self, messages: &[(u64, Message)], log: &Log<'_>, bare: &BareFormat) -> Option<Box<Terms>> {
         if self.rules.standby {
             return Some(standby::refusal());
         }
         let refuses = refuses(&self.rules);
         let knows = dedup_keys::asks(&self.rules);
-        if !refuses && !knows {
+        let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
+        if !refuses && !knows && !refuses_batches {
             return None;
         }
-        let mut terms = Terms::default();
+        let mut terms = Terms { refuses_batches, ..Terms::default() };
         if refuses {
             let queue_state = log.queue_state();
             let ready = self.queue.as_ref().map_or(queue_state.live().len(), |queue| queue.counts().ready);
@@ -89,7 +90,7 @@ impl Leader {
             terms.keep = self.rules.overflow == Overflow::RejectPublishDeadLetter && self.rules.dead_letter.is_some();
         }
         if knows {
-            dedup_keys::terms(&self.rules, messages, &mut terms);
+            dedup_keys::terms(&self.rules, bare, messages, &mut terms);
             self.release_keys(&mut terms, log);
         }
         Some(Box::new(terms))

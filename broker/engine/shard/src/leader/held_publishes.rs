@@ -5,8 +5,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
 use warren_queue_messages::ToLeader;
-use warren_replication::message::Message;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Process, Session};
 

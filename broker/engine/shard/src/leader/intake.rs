@@ -3,25 +3,23 @@
 //! longer in memory, it is learned by reading the log in order. Messages become ready in order, so
 //! those behind an unread one wait for it.
 //!
-//! A queue without such rules, whose messages have neither an expiration, a high priority nor the
-//! broker's mark, costs only a look at one flag for each entry.
+//! A queue without such rules, whose messages have neither a time to live, a high priority nor a
+//! request for notifications, costs only a look at one flag for each entry.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
+use warren_message::{BareFormat, Envelope, Message};
 use warren_queue::{Arrival, Kind, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
-use warren_replication::message::Message;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
 use crate::seek::{Seek, Wanted};
-use crate::{delay, notify};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
@@ -31,7 +29,7 @@ pub(super) struct Intake {
     /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
     pub(super) seek: Seek,
-    /// What waits in a waiting room; empty in other queues.
+    /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
     pub(super) keys: QueuedKeys,
 }
@@ -118,15 +116,13 @@ impl Intake {
         weights: &[u32],
         expiring: bool,
         entry: Option<&Bytes>,
+        bare: &BareFormat,
     ) {
         let offsets = first..first + weights.len() as u64;
         match entry {
             _ if !self.todo.is_empty() => self.todo.insert(offsets),
             _ if !expiring && !asks(&self.rules) => queue.published(first, weights),
-            Some(entry) => each(entry, |time, offset, message| {
-                self.keys.insert(&self.rules, offset, message);
-                arrive(&self.rules, &mut self.schedule, queue, (time, offset, message))
-            }),
+            Some(entry) => each(entry, |time, offset, message| self.examine(queue, bare, (time, offset, message))),
             None => self.todo.insert(offsets),
         }
     }
@@ -152,23 +148,36 @@ impl Intake {
     }
 
     /// Handles the answer to a read.
-    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>) {
+    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, bare: &BareFormat) {
         let Some(want) = self.seek.answered(request) else { return };
         let mut last = None;
         for entry in entries {
-            let (rules, todo, schedule) = (&self.rules, &mut self.todo, &mut self.schedule);
             each(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
-                if todo.remove_one(offset) {
-                    self.keys.insert(rules, offset, message);
-                    arrive(rules, schedule, queue, (time, offset, message));
+                if self.todo.remove_one(offset) {
+                    self.examine(queue, bare, (time, offset, message));
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);
         }
         if self.todo.first() == Some(want) {
             self.seek.fell_short(last, want);
+        }
+    }
+
+    /// Adds a message to the queue, with everything that its envelope says about its stay there.
+    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
+        let (rules, (time, offset, message)) = (&*self.rules, stored);
+        let envelope = bare.envelope_of(message);
+        self.keys.insert(rules, offset, &envelope.annotations);
+        if rules.kind == Kind::Delayed && self.schedule.take(queue, stored, &envelope) {
+            return;
+        }
+        queue.arrived(arrival(rules, stored, &envelope));
+        // Publishers are not notified about a delay queue.
+        if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
+            queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));
         }
     }
 }
@@ -181,40 +190,11 @@ fn each(entry: &Bytes, mut take: impl FnMut(u64, u64, &Message)) {
     }
 }
 
-/// Tells the queue of a message, unless it is an order to a waiting room.
-fn arrive(
-    rules: &Rules,
-    schedule: &mut Schedule,
-    queue: &mut Queue<ConsumerKey>,
-    (time, offset, message): (u64, u64, &Message),
-) {
-    if rules.kind != Kind::Delayed || !schedule.take(queue, time, offset, message) {
-        examine(queue, rules, time, offset, message);
-    }
-}
-
-/// Adds a message to the queue, with everything that its properties say about its stay there.
-fn examine(queue: &mut Queue<ConsumerKey>, rules: &Rules, time: u64, offset: u64, message: &Message) {
-    let properties = Properties::parse(&message.properties).ok();
-    queue.arrived(arrival(rules, time, offset, message, properties.as_ref()));
-    // A waiting room is no queue to publishers.
-    if message.is_marked()
-        && rules.kind == Kind::Queue
-        && let Some(headers) = properties.and_then(|properties| properties.headers())
-        && let Ok(Some(wish)) = notify::read(&headers)
-    {
-        queue.watch(offset, wish.check_after.map(|after| time.saturating_add(after)));
-    }
-}
-
-fn arrival(rules: &Rules, time: u64, offset: u64, message: &Message, properties: Option<&Properties>) -> Arrival {
-    let priority = properties.and_then(Properties::priority).unwrap_or(0);
-    let wait = if rules.kind == Kind::Delayed {
-        let headers = properties.and_then(Properties::headers);
-        Some(headers.and_then(|headers| delay::read(&headers)).unwrap_or(0).into())
-    } else {
-        let own = properties.filter(|_| message.has_expiration()).and_then(expiration);
-        own.into_iter().chain(rules.message_ttl).min()
+fn arrival(rules: &Rules, (time, offset, message): (u64, u64, &Message), envelope: &Envelope) -> Arrival {
+    let priority = envelope.priority;
+    let wait = match rules.kind {
+        Kind::Delayed => Some(envelope.annotations.delay.unwrap_or(0).into()),
+        _ => envelope.ttl.into_iter().chain(rules.message_ttl).min(),
     };
     Arrival {
         offset,
@@ -223,10 +203,4 @@ fn arrival(rules: &Rules, time: u64, offset: u64, message: &Message, properties:
         weight: super::weight(message),
         body: u32::try_from(message.body.len()).unwrap_or(u32::MAX),
     }
-}
-
-/// The property `expiration`, in milliseconds. Channels refuse publishes in which it is not a
-/// number.
-fn expiration(properties: &Properties) -> Option<u64> {
-    std::str::from_utf8(&properties.expiration()?).ok()?.parse().ok()
 }

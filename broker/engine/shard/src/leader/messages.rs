@@ -3,33 +3,37 @@
 use std::collections::BTreeMap;
 
 use warren_queue::{Leave, Reason};
-use warren_queue_messages::{ConsumeOutcome, ConsumerSpec, Held, ONLY_WAITS, ToEntry, ToLeader};
+use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, Held, ONLY_WAITS, ToEntry, ToLeader};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
+use warren_replication::notes::{Note, Purge};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Offset, Process};
+use warren_replication::types::{Offset, Process, SessionKind};
 
 use super::notes::propose_return;
 use super::questions::Question;
-use super::{Leader, Log, only, options, with_origins};
+use super::{Leader, Log, only, options, with_senders};
 use crate::cluster_view::ClusterView;
 use crate::step::{Discard, TraceEvent};
 use crate::takeover::Waits;
 
+/// The number of purges whose results the log keeps.
+const RECENT_PURGES: usize = 4;
+
 impl Leader {
     /// Handles a message that an entry node has sent to this epoch's leader.
     pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
-        let Some(message) = self.hold_orders(message) else { return };
+        let Some(message) = self.hold_commands(message) else { return };
         let Some(message) = self.hold_publish(from, message, log, cluster.settings.early_bytes) else { return };
         match message {
             // The entry node repeats the publish, or nacks it once the queue is gone.
             ToLeader::Publish { .. } if self.is_closed() => {}
             ToLeader::Publish { session, floor, prev, mut messages } => {
-                self.traces.received(session, &messages);
-                let origins = self.origins.take(session, &mut messages, log);
-                let terms = with_origins(self.terms(&messages, log), origins);
+                self.traces.received(&cluster.settings.bare, session, &messages);
+                let senders = self.senders.take(&mut messages, log);
+                let terms = with_senders(self.terms(&messages, log, &cluster.settings.bare), senders);
                 let weighs = self.weighs_publishes();
                 let bodies = if weighs { messages.iter().map(|(_, m)| m.body.len() as u64).sum() } else { 0 };
                 let start = log.replica.next_offset();
@@ -40,7 +44,7 @@ impl Leader {
                 if weighs && end > start {
                     self.gate.proposed(end.0, bodies);
                 }
-                if session.restores() {
+                if session.kind == SessionKind::Restore {
                     // Consumers may have had them after the backup was made. The watermark says so to later
                     // leaders.
                     self.may_have_delivered(end);
@@ -56,6 +60,9 @@ impl Leader {
                 if let Some(queue) = &mut self.queue {
                     queue.written(&consumer, messages);
                 }
+            }
+            ToLeader::Named { request, named } => {
+                self.named.request((from, request, named), &self.rules, log, &mut self.outboxes);
             }
             ToLeader::Claim { .. } => {
                 // The claim replaces everything that this process sent before. Unanswered requests
@@ -86,8 +93,8 @@ impl Leader {
     /// Whether this message may be handled now (§6.4).
     fn may(&mut self, message: &ToLeader, cluster: &ClusterView<'_>) -> bool {
         match (message, self.waits(cluster)) {
-            // A share must not overtake its consumer.
-            (ToLeader::Consume { .. } | ToLeader::Share { .. }, None) => !self.is_closed(),
+            // A share or credit must not overtake its consumer.
+            (ToLeader::Consume { .. } | ToLeader::Share { .. } | ToLeader::Flow { .. }, None) => !self.is_closed(),
             (_, None) => true,
             (ToLeader::Claim { .. }, Some(waits)) => waits != Waits::Log && self.queue.is_some(),
             (ToLeader::Settle { .. } | ToLeader::Return { .. }, Some(waits)) => waits == Waits::Claims,
@@ -137,6 +144,7 @@ impl Leader {
                 self.demand.unsubscribe(&consumer);
             }
             ToLeader::Share { consumer, share } => self.set_share(consumer, share),
+            ToLeader::Flow { consumer, received, flow } => self.set_flow(consumer, received, &flow),
             ToLeader::Settle { offsets, reason } => self.settle(from, offsets, reason, log),
             ToLeader::Return { offsets, unused } => {
                 let limit = self.rules.delivery_limit.unwrap_or(u32::MAX);
@@ -190,9 +198,12 @@ impl Leader {
             ToLeader::Close { request, if_unused, if_empty } => {
                 self.questions.ask(from, Question::Close { request, if_unused, if_empty }, false);
             }
-            // Only streams use credit.
-            ToLeader::Credit { .. } => {}
-            ToLeader::Publish { .. } | ToLeader::EndSession { .. } | ToLeader::Written { .. } => {}
+            // Only streams are acknowledged by count.
+            ToLeader::Acknowledged { .. } => {}
+            ToLeader::Publish { .. }
+            | ToLeader::EndSession { .. }
+            | ToLeader::Written { .. }
+            | ToLeader::Named { .. } => {}
         }
     }
 
@@ -216,15 +227,7 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         match question {
             Question::Get(key) => self.questions.get(key),
-            Question::Purge(request) => {
-                if self.questions.is_purging(from, request) {
-                    return;
-                }
-                let purged = RangeSet::from_iter(queue.purge());
-                self.questions.purge(from, request, purged.clone());
-                self.drop_all(purged, Reason::Purged, log);
-                self.answer_purges();
-            }
+            Question::Purge(request) => self.purge(from, request, log),
             Question::Count(request) => {
                 let counts = queue.counts();
                 let message = ToEntry::Counted { request, ready: counts.ready, consumers: counts.consumers };
@@ -235,6 +238,30 @@ impl Leader {
                 self.outboxes.to(from).answers.push(ToEntry::Closed { request, closing });
             }
         }
+    }
+
+    fn purge(&mut self, from: Process, request: u64, log: &mut Log<'_>) {
+        let Some(queue) = self.queue.as_mut().filter(|_| !self.questions.is_purging(from, request)) else { return };
+        // The answer was lost with a link or a leader. Purging again would remove newer messages.
+        if let Some(purge) = self.recent_purges.iter().find(|purge| (purge.from, purge.request) == (from, request)) {
+            return self.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: purge.messages });
+        }
+        let purged = RangeSet::from_iter(queue.purge());
+        let messages = purged.len();
+        self.questions.purge(from, request, purged.clone());
+        self.drop_all(purged, Reason::Purged, log);
+        if messages > 0 && self.rules.format_3 {
+            self.recent_purges.push(Purge { from, request, messages });
+            self.recent_purges.drain(..self.recent_purges.len().saturating_sub(RECENT_PURGES));
+            self.questions.noting(log.propose(Proposal::Note(Note::Purges(self.recent_purges.clone()))));
+        }
+        self.answer_purges();
+    }
+
+    fn set_flow(&mut self, consumer: ConsumerKey, received: u32, flow: &Flow) {
+        let Some(queue) = &mut self.queue else { return };
+        queue.grant(&consumer, received, flow.credit);
+        self.drains.update(consumer, flow);
     }
 
     fn settle(&mut self, from: Process, mut offsets: Vec<Offset>, reason: SettleReason, log: &mut Log<'_>) {
@@ -310,11 +337,13 @@ impl Leader {
             queue.claim(held.offset.0, held.consumer, held.count, queue_state.count(held.offset));
         }
         consumers.iter().for_each(|spec| self.attached(spec));
+        self.restore_turns(consumers);
     }
 
     /// Applies the parts of a consumer's description that change while it is attached.
     fn attached(&mut self, spec: &ConsumerSpec) {
         self.note_standing(spec);
         self.set_share(spec.key, spec.share);
+        spec.flow.iter().for_each(|flow| self.set_flow(spec.key, 0, flow));
     }
 }

@@ -4,21 +4,22 @@
 //! - `messages` handles what entry nodes say, at once or when it is allowed
 //! - `commits` applies committed entries, `delivering` serves consumers and gets, `reads` asks the store
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
-//! - `origins` recognizes publishes that come again over another connection
+//! - `senders` recognizes publishes that come again over another connection
 //! - `queued_keys` releases deduplication keys when their messages leave
 //! - `supply` keeps the next bodies ready, `moves` lists what moves to other queues
 //! - `backlogs` retries the moves that a target queue has refused or that have no route
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
-//! - `retry` lets returned messages rest; `orders` and `schedule` change what a waiting room holds
+//! - `retry` lets returned messages rest; `commands` and `schedule` change what a delay queue holds
 //! - `notes` and `usage` record decisions for the next leader; `held_publishes` wait for a takeover
 //! - `statistics` reads the sizes of inherited messages and the timestamp of the next one
-//! - `succession` keeps the single active consumer across a change of the leader
+//! - `succession` keeps the order of consumers across a change of the leader
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
 mod closing;
+mod commands;
 mod commits;
 mod delivering;
 mod demand;
@@ -30,8 +31,6 @@ mod log;
 mod messages;
 mod moves;
 mod notes;
-mod orders;
-mod origins;
 mod questions;
 mod queued_keys;
 mod reads;
@@ -39,6 +38,7 @@ mod reserving;
 mod retry;
 mod ruling;
 mod schedule;
+mod senders;
 mod statistics;
 mod succession;
 mod supply;
@@ -54,14 +54,18 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Options, Queue, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Delivery, ToEntry, ToLeader};
-use warren_replication::types::{Assignment, Boot, Clock, Epoch, Index, Moment, NodeId, Process, Session};
+use warren_replication::notes::Purge;
+use warren_replication::types::{Assignment, Boot, Clock, Confirm, Epoch, Index, Moment, NodeId, Process, Session};
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
+use crate::drains::Drains;
+use crate::named::NamedRequests;
 use crate::outbox::Outboxes;
 use crate::step::{CatalogRequest, Totals};
 use crate::takeover::{Takeover, Waits};
 use closing::Closed;
+use commands::Commands;
 use demand::Demand;
 pub(crate) use departed::Departed;
 use gate::Gate;
@@ -69,12 +73,12 @@ use held_publishes::HeldPublishes;
 use intake::Intake;
 pub(crate) use log::Log;
 use moves::Moves;
-use orders::Orders;
-pub(crate) use origins::{Origins, with_origins};
 use questions::Questions;
 use reserving::number;
 use retry::Retries;
+pub(crate) use senders::{Senders, with_senders};
 use statistics::Statistics;
+use succession::Rotation;
 use supply::Supply;
 use tags::Tags;
 use traces::{Traces, only};
@@ -122,9 +126,14 @@ pub(crate) struct Leader {
     questions: Questions,
     demand: Demand,
     departed: Departed,
-    origins: Origins,
+    senders: Senders,
+    named: NamedRequests,
+    drains: Drains,
+    /// As in the last note.
+    recent_purges: Vec<Purge>,
+    rotation: Rotation,
     retries: Retries,
-    orders: Orders,
+    commands: Commands,
     tags: Tags,
     /// The activation of the single active consumer that its entry node was sent last.
     reported_activation: u64,
@@ -135,7 +144,9 @@ pub(crate) struct Leader {
     unused_said: Option<Moment>,
     /// Set while the queue is shut and about to be deleted.
     closed: Option<Closed>,
+    /// The counters that the replication core does not keep itself.
     pub(crate) totals: Totals,
+    pub(crate) inherited_totals: Totals,
     pub(crate) traces: Traces,
 }
 
@@ -148,6 +159,7 @@ impl Leader {
         cluster: &ClusterView<'_>,
         inherited: Index,
         next: u64,
+        totals: Totals,
     ) -> Self {
         let mut takeover = Takeover::new(assignment, cluster, inherited, next);
         for (node, boot) in cluster.boots {
@@ -155,6 +167,8 @@ impl Leader {
         }
         let mut traces = Traces::default();
         traces.turn_on(rules.traced);
+        let mut moves = Moves::default();
+        moves.has_origins = rules.format_3;
         Self {
             epoch: assignment.epoch,
             assignment: Arc::clone(assignment),
@@ -166,7 +180,7 @@ impl Leader {
             gate: Gate::default(),
             held_publishes: HeldPublishes::default(),
             supply: Supply::default(),
-            moves: Moves::default(),
+            moves,
             restored: 0,
             fresh: u64::MAX,
             has_served: false,
@@ -180,16 +194,21 @@ impl Leader {
             questions: Questions::default(),
             demand: Demand::default(),
             departed: Departed::default(),
-            origins: Origins::default(),
+            senders: Senders::default(),
+            named: NamedRequests::default(),
+            drains: Drains::default(),
+            recent_purges: Vec::new(),
+            rotation: Rotation::default(),
             retries: Retries::default(),
-            orders: Orders::default(),
+            commands: Commands::default(),
             tags: Tags::default(),
             reported_activation: 0,
             sites: Vec::new(),
             left_unused: false,
             unused_said: None,
             closed: None,
-            totals: Totals::default(),
+            totals,
+            inherited_totals: totals,
             traces,
         }
     }
@@ -238,7 +257,7 @@ impl Leader {
             clock.now.plus_micros(millis * 1_000)
         });
         let read = self.statistics.missing(queue, &self.supply.bodies).filter(|_| self.rules.kind != Kind::Delayed);
-        [message, self.usage.due(&self.rules), self.moves.next_retry(), read.map(|(_, at)| at)]
+        [message, self.usage.due(&self.rules), self.moves.next_retry(), self.rotation.due, read.map(|(_, at)| at)]
             .into_iter()
             .flatten()
             .min()
@@ -251,7 +270,7 @@ impl Leader {
             || !self.held_back.is_empty()
             || !self.waiting.is_empty()
             || !self.departed.is_empty()
-            || !self.orders.is_empty()
+            || !self.commands.is_empty()
             || self.questions.wants_ticks()
             || self.left_unused
             || self.is_closed()
@@ -284,7 +303,8 @@ impl Leader {
         // The node repeats its requests over the next link; an answer to the old ones would confuse
         // it.
         self.questions.forget(|process| process.node == node);
-        self.orders.forget(node);
+        self.commands.forget(node);
+        self.named.forget(node);
         // A claim stays valid: it says who holds which messages.
         self.waiting.retain(|(from, message)| from.node != node || matches!(message, ToLeader::Claim { .. }));
         if self.waiting.iter().any(|(from, _)| from.node == node) {
@@ -324,7 +344,7 @@ impl Leader {
     }
 
     /// Publishes that had been received before (§4.8).
-    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<(u64, u64)>, refused: Vec<(u64, u64)>) {
+    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<Confirm>, refused: Vec<(u64, u64)>) {
         let outbox = self.outboxes.to(session.process);
         outbox.confirm(session, confirmed);
         outbox.refuse(session, refused);
@@ -346,7 +366,7 @@ impl Leader {
     ) -> Option<CatalogRequest> {
         self.usage.auto_delete = auto_delete;
         self.departed.end_sessions(log, cluster);
-        self.origins.end_silent(log, cluster.settings);
+        self.senders.end_silent(log, cluster.settings);
         self.supply.settle_bodiless(log);
         self.resume_publishes(log, cluster);
         self.work_off(log, cluster);
@@ -383,9 +403,9 @@ impl Leader {
         {
             self.supply.raise_watermark(queue, log, cluster.settings);
         }
-        self.serve_gets(log, budget);
+        self.serve_gets(log, budget, &cluster.settings.bare);
         if !self.awaits_returns(cluster) {
-            self.deliver(log, budget);
+            self.deliver(log, budget, &cluster.settings.bare);
         }
         self.reserve(log, cluster);
         self.deliver_to_sites(log, budget);
@@ -395,9 +415,13 @@ impl Leader {
         self.resume_publishes(log, cluster);
         self.report_waiting(log, cluster);
         self.answer_due(log);
-        self.serve_gets(log, budget);
+        self.serve_gets(log, budget, &cluster.settings.bare);
         self.report_demand();
-        self.follow_orders(log, cluster);
+        self.report_rotation(cluster.now);
+        if let Some(queue) = self.queue.as_mut().filter(|_| !self.drains.is_empty()) {
+            self.drains.report(&mut self.outboxes, |consumer| queue.drain(consumer));
+        }
+        self.follow_commands(log, cluster);
         self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
         self.note_usage(log);
@@ -412,14 +436,20 @@ impl Leader {
     /// Sends what was kept, now that the node has a lease. Messages that were settled or delivered
     /// elsewhere meanwhile are left out.
     pub(crate) fn release(&mut self, mut say: impl FnMut(NodeId, ToEntry)) {
-        let Some(queue) = &self.queue else { return };
-        let holds = |delivery: &Delivery| {
+        let Some(queue) = &mut self.queue else { return };
+        let holds = |queue: &Queue<ConsumerKey>, delivery: &Delivery| {
             queue.holder(delivery.offset.0).is_some_and(|holder| holder.key == delivery.consumer && !holder.leaving)
         };
         for (to, mut message) in self.held_back.drain(..) {
             match &mut message {
-                ToEntry::Deliver { deliveries, .. } => deliveries.retain(holds),
-                ToEntry::Got { delivery, .. } if !holds(delivery) => {
+                ToEntry::Deliver { deliveries, .. } => deliveries.retain(|delivery| {
+                    let is_held = holds(queue, delivery);
+                    if !is_held {
+                        queue.refund(&delivery.consumer);
+                    }
+                    is_held
+                }),
+                ToEntry::Got { delivery, .. } if !holds(queue, delivery) => {
                     self.questions.get(delivery.consumer);
                     continue;
                 }
@@ -453,6 +483,6 @@ fn options(spec: &ConsumerSpec, sites: &mut Vec<Bytes>) -> Options {
     }
 }
 
-fn weight(message: &warren_replication::message::Message) -> u32 {
+fn weight(message: &warren_message::Message) -> u32 {
     u32::try_from(message.weight()).unwrap_or(u32::MAX)
 }

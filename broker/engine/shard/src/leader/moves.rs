@@ -2,7 +2,7 @@
 //! delayed messages whose time has come. Or they leave for another reason, and their publishers hear
 //! of it. Consumers no longer get them. Each stays in the queue until the node's mover reports
 //! that it has arrived, and is then settled by a record. A new leader finds unfinished moves in its
-//! log and starts them again, so a message may be moved twice but is never lost.
+//! log and starts them again, and targets recognize a repeated one by its origin.
 //!
 //! A transfer that the mover defers frees its place in the window and waits in `backlogs`.
 //!
@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
-use warren_replication::message::Message;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 use warren_replication::types::{Moment, Offset, QueueId};
@@ -48,6 +48,8 @@ pub(crate) struct Moves {
     pub(super) seek: Seek,
     /// Whether the mover has been given anything in this epoch.
     begun: bool,
+    /// See [`Transfer::floor`].
+    pub(super) has_origins: bool,
 }
 
 impl Moves {
@@ -157,7 +159,8 @@ impl Moves {
         self.moving.insert(offset, Moving { reason, weight: message.weight(), then: None });
         self.moving_bytes += message.weight();
         let (offset, resumption) = (Offset(offset), self.backlogs.resumption(offset));
-        self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message, resumption });
+        let floor = queue_state.live().first().filter(|_| self.has_origins).map(|first| Offset(first).min(offset));
+        self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message, floor, resumption });
     }
 
     /// Hands out messages whose bodies are in memory.

@@ -22,7 +22,7 @@ const LEAVING: [Reason; 6] =
 pub(super) fn propose_return(offsets: Vec<(Offset, u32)>, by_client: bool, rules: &Rules, log: &mut Log<'_>) -> Index {
     let returned = offsets.iter().map(|(offset, count)| (offset.0, *count));
     let note = match (rules.retry.filter(|_| by_client), rules.max_returns_in_place) {
-        _ if !rules.keeps_notes => None,
+        _ if !rules.format_3 => None,
         (Some(retry), _) => {
             let pause = |(offset, count)| (offset, log.clock.wall.saturating_add(retry.pause(count)));
             Some(Note::Paused(returned.map(pause).collect()))
@@ -46,7 +46,7 @@ impl Leader {
         let mut leaving: BTreeMap<u8, RangeSet> = BTreeMap::new();
         for deferral in deferrals {
             let offset = deferral.offset.0;
-            let reason = self.moves.defer(deferral).filter(|_| self.rules.keeps_notes);
+            let reason = self.moves.defer(deferral).filter(|_| self.rules.format_3);
             let mut noted = log.queue_state().notes().into_iter().flat_map(|notes| notes.leaving());
             if let Some(code) = LEAVING.iter().position(|listed| Some(*listed) == reason)
                 && !noted.any(|(_, offsets)| offsets.contains(offset))

@@ -59,8 +59,8 @@ pub(super) struct Questions {
     returns: BTreeMap<Process, Index>,
     /// For each channel, the last uncommitted entry that holds publishes of it.
     publishes: BTreeMap<Channel, Index>,
-    /// The last entry that notes a use of the queue. An answer tells the client that its use counts.
-    usage: Index,
+    /// The last entry that notes a use of the queue or a purge. An answer tells the client that those count.
+    noted: Index,
     /// Questions that are not due yet. Entry nodes send each of their open requests only once,
     /// which bounds them.
     behind: VecDeque<Behind>,
@@ -89,9 +89,9 @@ impl Questions {
         self.returns.insert(by, entry);
     }
 
-    /// A note of the queue's usage is in this entry.
-    pub(super) fn noting_usage(&mut self, entry: Index) {
-        self.usage = entry;
+    /// A note that answers depend on is in this entry.
+    pub(super) fn noting(&mut self, entry: Index) {
+        self.noted = entry;
     }
 
     /// Publishes of this session are in this entry.
@@ -115,7 +115,7 @@ impl Questions {
     /// Everything proposed so far is, or will be, in entries up to `last`. A proposal that was
     /// expected in a later entry turned out to be in the log already.
     pub(super) fn sealed(&mut self, last: Index) {
-        let entries = self.returns.values_mut().chain(self.publishes.values_mut()).chain([&mut self.usage]);
+        let entries = self.returns.values_mut().chain(self.publishes.values_mut()).chain([&mut self.noted]);
         for entry in entries.chain(self.behind.iter_mut().map(|behind| &mut behind.until)) {
             *entry = last.min(*entry);
         }
@@ -127,7 +127,7 @@ impl Questions {
             Question::Get(key) if !is_empty => self.publishes.get(&(from, key.connection, key.channel)).copied(),
             _ => self.publishes.range((from, 0, 0)..=(from, u64::MAX, u16::MAX)).map(|(_, entry)| *entry).max(),
         };
-        let until = self.returns.get(&from).copied().max(publishes).unwrap_or_default().max(self.usage);
+        let until = self.returns.get(&from).copied().max(publishes).unwrap_or_default().max(self.noted);
         self.behind.push_back(Behind { from, question, until });
     }
 

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_message::Annotations;
 use warren_queue::Rules;
 use warren_replication::keys::Key;
-use warren_replication::message::Message;
 use warren_replication::step::Terms;
 
 use super::{Leader, Log};
@@ -24,9 +24,9 @@ pub(super) struct QueuedKeys {
 }
 
 impl QueuedKeys {
-    pub(super) fn insert(&mut self, rules: &Rules, offset: u64, message: &Message) {
+    pub(super) fn insert(&mut self, rules: &Rules, offset: u64, annotations: &Annotations) {
         let Some(limits) = rules.deduplicate.filter(|_| rules.releases_keys) else { return };
-        let Some(key) = dedup_keys::own(rules, message) else { return };
+        let Some(key) = dedup_keys::own(rules, annotations) else { return };
         self.by_offset.insert(offset, key);
         self.by_key.insert((key, offset));
         if self.by_offset.len() > limits.values as usize

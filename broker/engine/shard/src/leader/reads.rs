@@ -1,6 +1,7 @@
 //! Which parts of the log the leader needs from the store, and where the answers go.
 
 use bytes::Bytes;
+use warren_message::BareFormat;
 use warren_queue::Kind;
 use warren_replication::replica::Replica;
 
@@ -48,15 +49,15 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         self.supply.look_for_bodiless(entries, replica.queue_state());
         match reader {
-            Reader::Intake => self.intake.read(request, entries, queue),
+            Reader::Intake => self.intake.read(request, entries, queue, &settings.bare),
             Reader::Moves => self.moves.read(request, entries, replica.queue_state(), settings),
-            Reader::Statistics => self.statistics.read(request, entries, queue, replica),
+            Reader::Statistics => self.statistics.read(request, entries, queue, replica, &settings.bare),
             _ => self.supply.bodies.read(request, entries, queue, budget, settings),
         }
     }
 
     /// The property `timestamp` of the message that is delivered next.
-    pub(crate) fn head_timestamp(&self) -> Option<u64> {
-        self.statistics.head_timestamp(self.queue.as_ref()?, &self.supply.bodies)
+    pub(crate) fn head_timestamp(&self, bare: &BareFormat) -> Option<u64> {
+        self.statistics.head_timestamp(self.queue.as_ref()?, &self.supply.bodies, bare)
     }
 }

@@ -47,6 +47,7 @@ impl Leader {
         }
         self.rules = Arc::clone(rules);
         self.traces.turn_on(rules.traced);
+        self.moves.has_origins = rules.format_3;
         if let Some(queue) = &mut self.queue {
             queue.adopt(rules);
         }
@@ -88,9 +89,6 @@ impl Leader {
         if offsets.is_empty() {
             return;
         }
-        if reason == Reason::Acknowledged {
-            self.totals.acked += offsets.len() as u64;
-        }
         let moves_on = self.moves_on(reason);
         if let Some(queue) = self.queue.as_ref().filter(|queue| !moves_on && queue.has_watched()) {
             self.moves.add(reason, offsets.extract_if(.., |offset| queue.is_watched(*offset)));
@@ -105,6 +103,7 @@ impl Leader {
             self.moves.add(reason, offsets);
         } else if !offsets.is_empty() {
             self.count_dropped(reason, offsets.len() as u64);
+            self.totals.acked += if reason == Reason::Acknowledged { offsets.len() as u64 } else { 0 };
             offsets.sort_unstable();
             let offsets = offsets.into_iter().map(Offset).collect();
             log.propose(Proposal::Settle { offsets, reason: settle_reason(reason) });
@@ -179,6 +178,7 @@ impl Leader {
             let Some(reason) = self.moves.arrived(offset.0).filter(|reason| *reason != Reason::Waiting) else {
                 continue;
             };
+            self.totals.acked += u64::from(reason == Reason::Acknowledged);
             let reason = if self.moves_on(reason) { SettleReason::DeadLettered } else { settle_reason(reason) };
             settled.entry(reason).or_default().push(offset);
         }

@@ -1,4 +1,4 @@
-//! What the leader of a waiting room knows about the messages that wait: their ids, to find them
+//! What the leader of a delay queue knows about the messages that wait: their ids, to find them
 //! again, and the new times of those that were moved. Memory for each message with an id: a hash of
 //! it and the offset, 24 bytes.
 //!
@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
+use warren_message::{Envelope, Message, ScheduleCommand};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::Message;
 
 use crate::dedup_keys;
-use crate::order::{Order, Taken};
+use crate::schedule::StoredCommand;
 
 /// Ids of messages that have left are not looked for while there are fewer than this.
 const FEW: usize = 1_024;
@@ -26,8 +25,8 @@ type Id = (u64, u64);
 /// The new time of a message.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Moved {
-    /// The order in the log that moved it. It stays there for as long as the message.
-    order: u64,
+    /// The command in the log that moved it. It stays there for as long as the message.
+    command: u64,
     due: u64,
 }
 
@@ -37,12 +36,12 @@ pub(super) struct Schedule {
     ids: BTreeSet<(Id, u64)>,
     sweep_at: usize,
     moved: BTreeMap<u64, Moved>,
-    /// Orders in the log, with the number of messages that still need them.
-    orders: FxHashMap<u64, usize>,
-    /// Messages that are about to be moved, with the latest order that does it. They are due no more
+    /// Commands in the log, with the number of messages that still need them.
+    commands: FxHashMap<u64, usize>,
+    /// Messages that are about to be moved, with the latest command that does it. They are due no more
     /// before that is committed.
     moving: FxHashMap<u64, u64>,
-    /// What is still to be settled: messages that were cancelled, and orders that are done with.
+    /// What is still to be settled: messages that were cancelled, and commands that are done with.
     over: BTreeSet<u64>,
 }
 
@@ -52,65 +51,69 @@ fn id_of(id: &[u8]) -> Id {
 }
 
 impl Schedule {
-    /// Takes in a committed message of the log; `time` is that of its entry. True if it is an order,
+    /// Takes in a committed message of the log; `time` is that of its entry. True if it is a command,
     /// which the queue itself must not know.
-    pub(super) fn take(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, offset: u64, message: &Message) -> bool {
-        if let Some(taken) = Taken::read(message) {
+    pub(super) fn take(
+        &mut self,
+        queue: &mut Queue<ConsumerKey>,
+        (time, offset, message): (u64, u64, &Message),
+        envelope: &Envelope,
+    ) -> bool {
+        if let Some(taken) = StoredCommand::read(message) {
             self.obey(queue, time, offset, &taken);
             return true;
         }
-        let id = Properties::parse(&message.properties).ok().and_then(|properties| properties.message_id());
-        if let Some(id) = id.filter(|id| !id.is_empty()) {
+        if let Some(id) = envelope.id.as_ref().filter(|id| !id.is_empty()) {
             if self.ids.len() >= self.sweep_at.max(FEW) {
                 self.ids.retain(|(_, offset)| queue.contains(*offset));
                 self.sweep_at = self.ids.len() * 2;
             }
-            self.ids.insert((id_of(&id), offset));
+            self.ids.insert((id_of(id), offset));
         }
         false
     }
 
-    /// Does what a committed order says.
-    fn obey(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, order: u64, taken: &Taken) {
+    /// Does what a committed command says.
+    fn obey(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, command: u64, taken: &StoredCommand) {
         for &target in &taken.targets {
-            match taken.order {
-                Order::Cancel => {
+            match taken.command {
+                ScheduleCommand::Cancel => {
                     if queue.contains(target) {
                         queue.settle(target);
                         self.over.insert(target);
                     }
                 }
-                Order::Move(delay) => {
-                    let is_latest = self.moving.get(&target).is_none_or(|latest| *latest == order);
+                ScheduleCommand::Move(delay) => {
+                    let is_latest = self.moving.get(&target).is_none_or(|latest| *latest == command);
                     let due = time.saturating_add(delay.into());
                     if queue.rest(target, is_latest.then_some(due)) {
                         if is_latest {
                             self.moving.remove(&target);
                         }
-                        let before = self.moved.insert(target, Moved { order, due });
-                        *self.orders.entry(order).or_default() += 1;
+                        let before = self.moved.insert(target, Moved { command, due });
+                        *self.commands.entry(command).or_default() += 1;
                         self.let_go(before);
                     }
                 }
             }
         }
-        if !self.orders.contains_key(&order) {
-            self.over.insert(order);
+        if !self.commands.contains_key(&command) {
+            self.over.insert(command);
         }
     }
 
-    /// A message needs its order no more.
+    /// A message needs its command no more.
     fn let_go(&mut self, moved: Option<Moved>) {
-        let Some(Moved { order, .. }) = moved else { return };
-        let Some(needed) = self.orders.get_mut(&order) else { return };
+        let Some(Moved { command, .. }) = moved else { return };
+        let Some(needed) = self.commands.get_mut(&command) else { return };
         *needed -= 1;
         if *needed == 0 {
-            self.orders.remove(&order);
-            self.over.insert(order);
+            self.commands.remove(&command);
+            self.over.insert(command);
         }
     }
 
-    /// A message or an order has left the log for good.
+    /// A message or a command has left the log for good.
     pub(super) fn settled(&mut self, offset: u64) {
         if self.moved.is_empty() && self.moving.is_empty() && self.over.is_empty() {
             return;
@@ -133,12 +136,12 @@ impl Schedule {
         all.filter(|offset| queue.is_ready(*offset) || queue.is_resting(*offset)).collect()
     }
 
-    /// These messages are going to be moved by an order that is on its way into the log. Until then
+    /// These messages are going to be moved by a command that is on its way into the log. Until then
     /// they stay.
-    pub(super) fn moving(&mut self, queue: &mut Queue<ConsumerKey>, targets: &[u64], order: u64) {
+    pub(super) fn moving(&mut self, queue: &mut Queue<ConsumerKey>, targets: &[u64], command: u64) {
         for &target in targets {
             queue.rest(target, None);
-            self.moving.insert(target, order);
+            self.moving.insert(target, command);
         }
     }
 

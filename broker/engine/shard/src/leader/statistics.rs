@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
+use warren_message::{BareFormat, Message};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::Message;
 use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Moment, Offset};
@@ -27,11 +26,11 @@ pub(super) struct Statistics {
 
 impl Statistics {
     /// The property `timestamp` of the message that is delivered next.
-    pub(super) fn head_timestamp(&self, queue: &Queue<ConsumerKey>, bodies: &Bodies) -> Option<u64> {
+    pub(super) fn head_timestamp(&self, queue: &Queue<ConsumerKey>, bodies: &Bodies, bare: &BareFormat) -> Option<u64> {
         let offset = queue.head()?;
         match self.head {
             Some((read, timestamp)) if read == offset => timestamp,
-            _ => timestamp(&bodies.get(offset)?),
+            _ => bare.envelope_of(&bodies.get(offset)?).timestamp,
         }
     }
 
@@ -54,7 +53,14 @@ impl Statistics {
     }
 
     /// Handles the answer to a read.
-    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, replica: &Replica) {
+    pub(super) fn read(
+        &mut self,
+        request: u64,
+        entries: &[Bytes],
+        queue: &mut Queue<ConsumerKey>,
+        replica: &Replica,
+        bare: &BareFormat,
+    ) {
         let Some(want) = self.seek.answered(request) else { return };
         let messages: Vec<(Offset, Message)> =
             entries.iter().filter_map(|entry| record::messages(entry).ok()).flatten().collect();
@@ -63,7 +69,7 @@ impl Statistics {
             return self.seek.fell_short(last.map(|position| position.index), want);
         }
         if let Some((offset, message)) = messages.iter().find(|(offset, _)| Some(offset.0) == queue.head()) {
-            self.head = Some((offset.0, timestamp(message)));
+            self.head = Some((offset.0, bare.envelope_of(message).timestamp));
         }
         if !queue.unweighed().is_empty() {
             let sample: Vec<(u64, u32)> = messages.iter().map(|(at, message)| (at.0, super::weight(message))).collect();
@@ -71,10 +77,6 @@ impl Statistics {
             queue.weigh(&sample, u32::try_from(mean).unwrap_or(u32::MAX));
         }
     }
-}
-
-fn timestamp(message: &Message) -> Option<u64> {
-    Properties::parse(&message.properties).ok()?.timestamp()
 }
 
 /// Estimates the mean size of the messages after the sample, which took `log_bytes` of the log.
@@ -86,7 +88,7 @@ fn mean_beyond(sample: &[(u64, u32)], log_bytes: u64, queue: &Queue<ConsumerKey>
     let is_dense = (unweighed.len() - unweighed.len_below(end)) * 2 > next.saturating_sub(end);
     match replica.parts(Offset(end)).find(|(first, ..)| (end..next).contains(&first.0)) {
         Some((first, rest, _)) if is_dense => {
-            (rest / (next - first.0)).saturating_sub(log_bytes.saturating_sub(bytes) / sampled)
+            (rest / (next - first.0) + bytes / sampled).saturating_sub(log_bytes / sampled)
         }
         _ => bytes / sampled,
     }

@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_message::Message;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;

@@ -74,7 +74,7 @@ impl Usage {
 
     /// When the queue expires or has to be noted as unused.
     pub(super) fn due(&self, rules: &Rules) -> Option<Moment> {
-        let note = self.idle_for(NOTE_AFTER).filter(|_| rules.keeps_notes && self.noted.idle.is_none());
+        let note = self.idle_for(NOTE_AFTER).filter(|_| rules.format_3 && self.noted.idle.is_none());
         self.expiry(rules).map(|expiry| note.map_or(expiry, |note| note.min(expiry)))
     }
 
@@ -87,7 +87,7 @@ impl Usage {
             self.noted.idle.filter(|noted| noted.expires == expires).unwrap_or(Idle { since, expires })
         });
         let usage = notes::Usage { had_consumer: self.auto_delete && self.had_consumer, idle };
-        (rules.keeps_notes && std::mem::replace(&mut self.noted, usage) != usage)
+        (rules.format_3 && std::mem::replace(&mut self.noted, usage) != usage)
             .then(|| log.propose(Proposal::Note(Note::Usage(usage))))
     }
 }

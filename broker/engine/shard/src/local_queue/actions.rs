@@ -10,7 +10,7 @@ use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::leader::Leader;
 use crate::sleeper::Sleeper;
-use crate::step::{CatalogRequest, Transfers};
+use crate::step::{CatalogRequest, Totals, Transfers};
 use crate::stream::Stream;
 
 /// A list of actions with more room than this is not kept for reuse.
@@ -56,10 +56,11 @@ impl LocalQueue {
             Action::Leading => {
                 let inherited = copy.replica.last().index;
                 let epoch = self.assignment.as_ref().map(|assignment| assignment.epoch).unwrap_or_default();
-                let stream = Stream::new(epoch, inherited, &self.rules);
+                let totals = Totals::of(&copy.replica);
+                let stream = Stream::new(epoch, inherited, &self.rules, totals);
                 self.leading = stream.map(|stream| Leading::Stream(Box::new(stream))).or_else(|| {
                     let (rules, next) = (Arc::clone(&self.rules), copy.replica.next_offset().0);
-                    let leader = Leader::new(self.assignment.as_ref()?, rules, &turn.cluster, inherited, next);
+                    let leader = Leader::new(self.assignment.as_ref()?, rules, &turn.cluster, inherited, next, totals);
                     Some(Leading::Queue(Sleeper::new(leader)))
                 });
                 self.attach(turn);

@@ -3,12 +3,13 @@
 use warren_queue_messages::{ToEntry, ToLeader};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Committed;
-use warren_replication::types::{Boot, Clock, Epoch, Moment, NodeId, Process, Session};
+use warren_replication::types::{Boot, Clock, Confirm, Epoch, Moment, NodeId, Process, Session, SessionKind};
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
 use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
+use crate::step::Totals;
 use crate::stream::Stream;
 
 /// What this process leads: a queue or a stream.
@@ -31,6 +32,13 @@ impl Leading {
         match self {
             Self::Queue(leader) => leader.due_at(clock),
             Self::Stream(stream) => stream.due_at(clock),
+        }
+    }
+
+    pub(crate) fn totals(&self) -> &Totals {
+        match self {
+            Self::Queue(leader) => &leader.totals,
+            Self::Stream(stream) => &stream.totals,
         }
     }
 
@@ -95,10 +103,20 @@ impl Leading {
     }
 
     /// Handles a message that an entry node has sent to this epoch's leader.
-    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(crate) fn message(
+        &mut self,
+        from: Process,
+        mut message: ToLeader,
+        log: &mut Log<'_>,
+        cluster: &ClusterView<'_>,
+    ) {
+        // Entry nodes send bare messages until all nodes can read envelopes.
+        if let ToLeader::Publish { session, messages, .. } = &mut message {
+            cluster.settings.bare.seal(messages, session.kind != SessionKind::Client);
+        }
         match self {
             Self::Queue(leader) => leader.message(from, message, log, cluster),
-            Self::Stream(stream) => stream.message(from, message, log),
+            Self::Stream(stream) => stream.message(from, message, log, &cluster.settings.bare),
         }
     }
 
@@ -117,7 +135,7 @@ impl Leading {
     }
 
     /// Publishes that had been received before (§4.8).
-    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<(u64, u64)>, refused: Vec<(u64, u64)>) {
+    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<Confirm>, refused: Vec<(u64, u64)>) {
         match self {
             Self::Queue(leader) => leader.repeated(session, confirmed, refused),
             Self::Stream(stream) => stream.repeated(session, confirmed, refused),

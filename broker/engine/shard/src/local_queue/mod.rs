@@ -1,8 +1,11 @@
 //! One queue on one node: the replica, if the node has a copy; the leader side, if it leads the
 //! queue; and the client side for clients that are connected here. `actions` carries out what the
 //! replica asks for, `reads` handles what is read back from the store, `idle` gives memory back.
+//! `assignment` follows the catalog, and `counting` writes the counters to the log.
 
 mod actions;
+mod assignment;
+mod counting;
 mod idle;
 mod leading;
 mod reads;
@@ -13,20 +16,21 @@ use std::sync::Arc;
 use warren_queue::Rules;
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
 use warren_replication::mutation::{self, Mutation};
-use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
+use warren_replication::types::{
+    Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId, SessionKind,
+};
 
 use crate::bodies::Budget;
 use crate::client::QueueClient;
 use crate::cluster_view::ClusterView;
-use crate::handover::{Asks, Handover};
+use crate::handover::Handover;
 use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Figures;
-use crate::step::{CatalogRequest, Deferral, Discard, Effects, Local, QueueInfo, Transfers};
+use crate::step::{Deferral, Discard, Effects, Local};
 use crate::stream::Stream;
 pub(crate) use idle::Concern;
 use leading::Leading;
@@ -68,6 +72,8 @@ pub(crate) struct LocalQueue {
     leading: Option<Leading>,
     /// Set on the leader while another node is to take over (§6.5).
     handover: Option<Handover>,
+    /// When changed counters get an entry of their own.
+    counters_due: Option<Moment>,
     client: Option<Sleeper<QueueClient>>,
     /// The leader that has this node's claim, sent over the present link.
     attached: Option<(Epoch, Process)>,
@@ -104,6 +110,7 @@ impl LocalQueue {
             damage: None,
             leading: None,
             handover: None,
+            counters_due: None,
             client: None,
             attached: None,
             parked: VecDeque::new(),
@@ -186,7 +193,7 @@ impl LocalQueue {
 
     /// The next time at which something is due here, if it is known.
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
-        self.leading.as_ref()?.due_at(clock)
+        self.leading.as_ref()?.due_at(clock).into_iter().chain(self.counters_due).min()
     }
 
     /// Whether it needs ticks.
@@ -214,109 +221,6 @@ impl LocalQueue {
             copy.replica.step(turn.cluster.clock(), event, turn.actions);
             self.absorb(turn);
         }
-    }
-
-    /// The applied catalog has changed the queue.
-    pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
-        let QueueInfo { assignment, handover, witnesses, auto_delete, rules, .. } = info;
-        self.auto_delete = auto_delete && !rules.standby;
-        self.rules = rules;
-        let before = self.assignment.replace(Arc::clone(&assignment));
-        let me = turn.cluster.me;
-        let member = me.member();
-        let keeps = assignment.keeps(member);
-        if keeps && self.copy.is_none() {
-            let settings = turn.cluster.settings.replica.clone();
-            self.recovered(Replica::new(me, Recovery::empty(self.queue), settings));
-        }
-        if before.as_ref().is_none_or(|before| before.epoch != assignment.epoch) {
-            self.detach();
-            if let Some(client) = &mut self.client {
-                client.failed_over(&mut turn.effects.replies);
-            }
-        }
-        for (epoch, _) in witnesses.into_iter().filter(|(_, members)| members.contains(&member)) {
-            if let Some(next) = self.copy.as_ref().and_then(|copy| copy.replica.end_before(epoch)) {
-                turn.effects.requests.push((self.queue, CatalogRequest::Witness { epoch, next }));
-            }
-        }
-        self.step(Event::Assigned(Arc::clone(&assignment)), turn);
-        match (&mut self.leading, &mut self.copy) {
-            (Some(Leading::Queue(leader)), Some(copy)) => {
-                leader.assigned(&assignment);
-                let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-                leader.adopt(&self.rules, &mut log);
-            }
-            (Some(Leading::Stream(stream)), _) => stream.adopt(&self.rules),
-            _ => {}
-        }
-        self.plan_handover(handover, turn);
-        // §6.6: only the applied catalog makes a node drop its copy. If a leader has taken this
-        // node in again since, it counts on this very copy, and the catalog's state is out of date.
-        if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.told() <= assignment.version) {
-            self.drop_copy(turn);
-        }
-        self.attach(turn);
-        self.early_bytes = 0;
-        for (from, message) in std::mem::take(&mut self.early) {
-            self.peer(from, message, turn);
-        }
-    }
-
-    /// Follows the handover that the catalog has planned. When a plan ends within the epoch, its
-    /// version is above everything that this leader has asked for, so the leader may deliver again
-    /// (§6.5).
-    fn plan_handover(&mut self, to: Option<NodeId>, turn: &Turn<'_>) {
-        let leads = self.assignment.as_ref().is_some_and(|assignment| self.leads(assignment.epoch));
-        let last = self.copy.as_ref().map(|copy| copy.replica.last().index);
-        match (to, &mut self.handover) {
-            (Some(to), Some(handover)) if leads && handover.to() == to => handover.amended(),
-            (Some(to), _) if leads => {
-                self.handover = Some(Handover::new(to, last.unwrap_or_default(), turn.cluster.now));
-            }
-            _ => self.handover = None,
-        }
-        let released = self.handover.as_ref().is_some_and(Handover::released);
-        if let Some(leader) = self.leader_mut() {
-            leader.released = released;
-        }
-    }
-
-    /// Takes a handover one step further. Deliveries that this turn has gathered are sent before
-    /// the catalog is asked.
-    fn hand_over(&mut self, turn: &mut Turn<'_>) {
-        let (Some(handover), Some(copy), Some(assignment)) = (&mut self.handover, &self.copy, &self.assignment) else {
-            return;
-        };
-        let free = match &self.leading {
-            Some(Leading::Queue(leader)) => leader.is_alone(&turn.cluster),
-            _ => true,
-        };
-        let request = match handover.step(turn.cluster.now, free, &copy.replica, turn.cluster.settings) {
-            Some(Asks::Election(to)) => CatalogRequest::HandOver { from: Arc::clone(assignment), to },
-            Some(Asks::ToGoOn) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
-            None => return,
-        };
-        if let Some(Leading::Queue(leader)) = &mut self.leading {
-            leader.released = handover.released();
-        }
-        turn.effects.requests.push((self.queue, request));
-    }
-
-    fn end_epoch(&mut self, turn: &mut Turn<'_>) {
-        self.handover = None;
-        if let Some(leading) = self.leading.take()
-            && leading.end(turn.budget)
-        {
-            turn.effects.transfers.push((self.queue, Transfers::Over));
-        }
-    }
-
-    fn drop_copy(&mut self, turn: &mut Turn<'_>) {
-        self.end_epoch(turn);
-        self.copy = None;
-        self.damage = None;
-        turn.effects.writes.push((self.queue, None));
     }
 
     /// Sends this node's claim to a connected leader that does not have it yet.
@@ -373,7 +277,10 @@ impl LocalQueue {
     }
 
     /// Handles a request of a channel of this node.
-    pub(crate) fn local(&mut self, local: Local, turn: &mut Turn<'_>) {
+    pub(crate) fn local(&mut self, mut local: Local, turn: &mut Turn<'_>) {
+        if let (Local::Publish { session, messages }, true) = (&mut local, self.rules.format_3) {
+            turn.cluster.settings.bare.seal(messages, session.kind != SessionKind::Client);
+        }
         let client = self.client_made(turn);
         client.local(turn.cluster.now, local);
     }
@@ -504,7 +411,7 @@ impl LocalQueue {
     pub(crate) fn follow(&mut self, update: Update, turn: &mut Turn<'_>) {
         let (Some(leading), Some(copy), true) = (&mut self.leading, &mut self.copy, self.rules.standby) else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-        update.propose(turn.cluster.me, &self.rules, &mut log);
+        update.propose(turn.cluster.me, &self.rules, &turn.cluster.settings.bare, &mut log);
         if let Leading::Queue(leader) = leading {
             leader.may_have_delivered(log.replica.next_offset());
         }
@@ -533,12 +440,16 @@ impl LocalQueue {
                     }
                     Leading::Stream(stream) => stream.pump(&mut log, turn.budget, &turn.cluster),
                 }
+            }
+            self.note_counters(turn);
+            if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
                 copy.replica.seal(turn.cluster.clock(), turn.actions);
                 if let Leading::Queue(leader) = leading {
                     leader.sealed(copy.replica.last_awaited());
                     turn.effects.traces.extend(leader.traces.take().map(|trace| (self.queue, trace)));
                 }
             }
+            self.counters_sealed();
             self.absorb(turn);
             self.hand_out(turn);
             self.read_ahead(turn);
@@ -601,6 +512,7 @@ pub(crate) fn needs_lease(message: &ToEntry) -> bool {
     matches!(
         message,
         ToEntry::Deliver { .. }
+            | ToEntry::Drained { .. }
             | ToEntry::Got { .. }
             | ToEntry::Empty { .. }
             | ToEntry::Purged { .. }

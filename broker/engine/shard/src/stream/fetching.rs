@@ -148,7 +148,7 @@ impl Fetching {
                 Some(time) => times.iter().find(|(_, at)| *at >= time).map(|(first, _)| (*first).max(kept)),
                 None => {
                     let next = next.max(kept);
-                    let nth = messages.partition_point(|(offset, _)| offset.0 < next);
+                    let nth = messages.partition_point(|stored| super::pages::end(stored) <= next);
                     messages.get(nth).map(|(offset, _)| offset.0)
                 }
             };

@@ -16,20 +16,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use warren_message::{BareFormat, Message};
 use warren_queue::stream::{Excess, Readers, Retention, Span};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{
     Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, StreamFilter, ToEntry, ToLeader,
 };
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Committed, Proposal, Terms};
-use warren_replication::types::{Clock, Epoch, Index, Moment, NodeId, Offset, Process, Session};
+use warren_replication::types::{Clock, Confirm, Epoch, Index, Moment, NodeId, Offset, Process, Session, SessionKind};
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
-use crate::leader::{Departed, Log, Origins, with_origins};
+use crate::drains::Drains;
+use crate::leader::{Departed, Log, Senders, with_senders};
+use crate::named::NamedRequests;
 use crate::outbox::Outboxes;
 use crate::settings::Settings;
 use crate::step::{Discard, Totals};
@@ -63,13 +66,17 @@ pub(crate) struct Stream {
     /// A new binding would otherwise miss a message that was routed just before it.
     counting: Vec<(Process, u64, Offset)>,
     departed: Departed,
-    origins: Origins,
+    senders: Senders,
+    named: NamedRequests,
+    drains: Drains,
     /// When retention was last checked, and whether the log has grown since.
     looked: Option<Moment>,
     grown: bool,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
+    /// The counters that the replication core does not keep itself.
     pub(crate) totals: Totals,
+    pub(crate) inherited_totals: Totals,
 }
 
 /// The offset of the oldest message.
@@ -79,7 +86,7 @@ fn first(queue_state: &QueueState) -> u64 {
 
 impl Stream {
     /// `None` if these are not the rules of a stream.
-    pub(crate) fn new(epoch: Epoch, inherited: Index, rules: &Arc<Rules>) -> Option<Self> {
+    pub(crate) fn new(epoch: Epoch, inherited: Index, rules: &Arc<Rules>, totals: Totals) -> Option<Self> {
         let Kind::Stream { max_age } = rules.kind else { return None };
         Some(Self {
             epoch,
@@ -95,11 +102,14 @@ impl Stream {
             waiting: VecDeque::new(),
             counting: Vec::new(),
             departed: Departed::default(),
-            origins: Origins::default(),
+            senders: Senders::default(),
+            named: NamedRequests::default(),
+            drains: Drains::default(),
             looked: None,
             grown: true,
             kept_from: 0,
-            totals: Totals::default(),
+            totals,
+            inherited_totals: totals,
         })
     }
 
@@ -139,6 +149,7 @@ impl Stream {
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.waiting.retain(|(from, _)| from.node != node);
         self.counting.retain(|(from, ..)| from.node != node);
+        self.named.forget(node);
         self.held_back.retain(|(to, _)| *to != node);
         self.detach(|process| process.node == node);
     }
@@ -166,31 +177,34 @@ impl Stream {
     }
 
     /// Handles a message that an entry node has sent to this epoch's leader.
-    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>) {
+    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, bare: &BareFormat) {
         match message {
             ToLeader::Publish { session, floor, prev, messages } if self.rules.standby => {
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(standby::refusal()) });
             }
             ToLeader::Publish { session, floor, prev, mut messages } => {
-                let origins = self.origins.take(session, &mut messages, log);
+                let senders = self.senders.take(&mut messages, log);
                 let terms = dedup_keys::asks(&self.rules).then(|| {
                     let mut terms = Box::<Terms>::default();
-                    dedup_keys::terms(&self.rules, &messages, &mut terms);
+                    dedup_keys::terms(&self.rules, bare, &messages, &mut terms);
                     terms
                 });
-                if session.restores()
-                    && let Some(Some(first)) = origins.first()
+                if session.kind == SessionKind::Restore
+                    && let Some(first) = senders.first().and_then(|sender| sender.origin)
                 {
                     // Readers remember offsets, so a message gets its old one, unless later ones are taken.
                     log.propose(Proposal::SkipTo(Offset(first.sequence - 1)));
                 }
-                let terms = with_origins(terms, origins);
+                let terms = with_senders(terms, senders);
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
             ToLeader::EndSession { session } => {
                 if log.queue_state().sessions().get(&session).is_some() {
                     log.propose(Proposal::EndSession(session));
                 }
+            }
+            ToLeader::Named { request, named } => {
+                self.named.request((from, request, named), &self.rules, log, &mut self.outboxes);
             }
             // Handled in order: a late claim would undo what came after it.
             message if self.readers.is_none() || !self.waiting.is_empty() => self.waiting.push_back((from, message)),
@@ -202,7 +216,11 @@ impl Stream {
         let Some(readers) = &mut self.readers else { return };
         match message {
             ToLeader::Written { consumer, messages } => readers.written(&consumer, messages),
-            ToLeader::Credit { consumer, messages } => readers.acked(&consumer, messages),
+            ToLeader::Acknowledged { consumer, messages } => readers.acked(&consumer, messages),
+            ToLeader::Flow { consumer, received, flow } => {
+                readers.grant(&consumer, received, flow.credit);
+                self.drains.update(consumer, &flow);
+            }
             ToLeader::Claim { consumers, .. } => {
                 self.detach(|process| process == from);
                 for spec in &consumers {
@@ -244,7 +262,7 @@ impl Stream {
             }
             // A channel-wide prefetch that is set later is enforced by the channel alone.
             ToLeader::Share { .. } => {}
-            ToLeader::Publish { .. } | ToLeader::EndSession { .. } => {}
+            ToLeader::Publish { .. } | ToLeader::EndSession { .. } | ToLeader::Named { .. } => {}
         }
     }
 
@@ -264,6 +282,10 @@ impl Stream {
         };
         self.fetching.forget(&spec.key);
         readers.attach(spec.key, next, spec.prefetch, unacked);
+        if let Some(flow) = &spec.flow {
+            readers.grant(&spec.key, 0, flow.credit);
+            self.drains.update(spec.key, flow);
+        }
         match (from, next) {
             (ReadFrom::Time(time), _) => self.fetching.seek(spec.key, time, replica),
             (ReadFrom::Offset(_), _) | (_, None) => {}
@@ -281,15 +303,14 @@ impl Stream {
         budget: &mut Budget,
         settings: &Settings,
     ) {
-        let Committed { index, weights, entry, confirmed, refused, settled, .. } = committed;
+        let Committed { index, weights, entry, confirmed, refused, .. } = committed;
         for (session, ranges) in refused {
             self.outboxes.to(session.process).refuse(session, ranges);
         }
-        for (session, ranges) in confirmed {
-            self.totals.published += ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>();
-            self.outboxes.to(session.process).confirm(session, ranges);
+        for (session, confirms) in confirmed {
+            self.outboxes.to(session.process).confirm(session, confirms);
         }
-        self.totals.settled += settled.iter().map(|range| range.end - range.start).sum::<u64>();
+        self.named.committed(queue_state, &mut self.outboxes);
         self.grown |= !weights.is_empty();
         let Some(readers) = &mut self.readers else {
             if index >= self.inherited {
@@ -304,7 +325,7 @@ impl Stream {
     }
 
     /// Publishes that had been received before (§4.8).
-    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<(u64, u64)>, refused: Vec<(u64, u64)>) {
+    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<Confirm>, refused: Vec<(u64, u64)>) {
         let outbox = self.outboxes.to(session.process);
         outbox.confirm(session, confirmed);
         outbox.refuse(session, refused);
@@ -318,7 +339,7 @@ impl Stream {
     /// Does everything that is possible now.
     pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
         self.departed.end_sessions(log, cluster);
-        self.origins.end_silent(log, cluster.settings);
+        self.senders.end_silent(log, cluster.settings);
         if self.readers.is_none() {
             return;
         }
@@ -332,7 +353,10 @@ impl Stream {
         if !self.rules.standby {
             self.retain(log, cluster);
         }
-        self.serve(log.queue_state());
+        self.serve(log.queue_state(), &cluster.settings.bare);
+        if let Some(readers) = self.readers.as_mut().filter(|_| !self.drains.is_empty()) {
+            self.drains.report(&mut self.outboxes, |reader| readers.drain(reader));
+        }
         if self.readers.as_ref().is_none_or(Readers::is_empty) {
             self.pages.clear(budget);
         }
@@ -375,7 +399,7 @@ impl Stream {
 
     /// Gives readers messages that are in memory. The other readers wait until theirs are read from
     /// the log.
-    fn serve(&mut self, queue_state: &QueueState) {
+    fn serve(&mut self, queue_state: &QueueState, bare: &BareFormat) {
         let Some(readers) = &mut self.readers else { return };
         let first = first(queue_state);
         while let Some(turn) = readers.turn() {
@@ -384,8 +408,9 @@ impl Stream {
                 readers.gave(&turn.key, std::iter::empty(), next, false);
                 continue;
             }
-            let filter = self.filters.get(&turn.key).map(Box::as_ref);
-            let Some(taken) = self.pages.take(next, turn.messages, turn.bytes, filter) else {
+            let filter = self.filters.get(&turn.key);
+            let matches = |message: &Message| filter.is_none_or(|filter| filter::matches(filter, bare, message));
+            let Some(taken) = self.pages.take(next, turn.messages, turn.bytes, matches) else {
                 readers.gave(&turn.key, std::iter::empty(), next, true);
                 if next > turn.next {
                     self.fetching.unplace(&turn.key);
@@ -393,7 +418,7 @@ impl Stream {
                 self.fetching.want(turn.key);
                 continue;
             };
-            self.totals.delivered += taken.messages.len() as u64;
+            self.totals.delivered += taken.messages.iter().map(|(_, message)| message.span()).sum::<u64>();
             readers.gave(&turn.key, taken.messages.iter().map(|(_, message)| weight(message)), taken.next, false);
             match taken.then {
                 Some(index) => self.fetching.place(turn.key, index),

@@ -5,12 +5,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use warren_queue_messages::StreamFilter;
-use warren_replication::message::Message;
+use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::{Index, Offset};
 
-use super::filter::matches;
 use crate::bodies::Budget;
 use crate::settings::Settings;
 
@@ -40,8 +38,13 @@ impl Page {
     }
 
     fn end(&self) -> u64 {
-        self.messages.last().map_or(0, |(offset, _)| offset.0 + 1)
+        self.messages.last().map_or(0, end)
     }
+}
+
+/// The offset after a message, or after a batch.
+pub(super) fn end((offset, message): &(Offset, Message)) -> u64 {
+    offset.0 + message.span()
 }
 
 /// What a reader gets from a page.
@@ -63,19 +66,25 @@ pub(super) struct Pages {
 
 impl Pages {
     /// The matching messages from `next` on, up to the end of their page and within these limits. `None` if
-    /// the message is not in memory.
-    pub(super) fn take(&mut self, next: u64, most: usize, bytes: u64, filter: Option<&StreamFilter>) -> Option<Taken> {
+    /// the message is not in memory. A batch that contains `next` is returned whole.
+    pub(super) fn take(
+        &mut self,
+        next: u64,
+        most: usize,
+        bytes: u64,
+        matches: impl Fn(&Message) -> bool,
+    ) -> Option<Taken> {
         let (_, page) = self.pages.range_mut(..=next).next_back().filter(|(_, page)| next < page.end())?;
         self.clock += 1;
         page.used = self.clock;
-        let begin = page.messages.partition_point(|(offset, _)| offset.0 < next);
+        let begin = page.messages.partition_point(|stored| end(stored) <= next);
         let (mut messages, mut weight, mut next) = (Vec::new(), 0, next);
         for (offset, message) in &page.messages[begin..] {
             if messages.len() >= most || weight >= bytes {
                 break;
             }
-            next = offset.0 + 1;
-            if filter.is_none_or(|filter| matches(filter, message)) {
+            next = offset.0 + message.span();
+            if matches(message) {
                 weight += message.weight() as u64;
                 messages.push((*offset, message.clone()));
             }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_amqp::{Arguments, Method, ReplyCode, ShortStr, basic, queue};
 use warren_clients::channel::{Confirm, Delivery, Fetched, Reply, Sink};
-use warren_replication::message::Message;
+use warren_message::Message;
 
 use crate::fault::Fault;
 use crate::output::Output;

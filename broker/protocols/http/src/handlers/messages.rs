@@ -18,7 +18,7 @@ use warren_clients::report::Protocol;
 use warren_clients::request::{PublishError, Published, RequestChannel};
 use warren_definitions::arguments::{from_json, to_json};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
-use warren_replication::message::Message;
+use warren_message::Message;
 use warren_replication::types::QueueId;
 
 use crate::auth::User;
@@ -218,7 +218,7 @@ pub(crate) async fn get(
 }
 
 fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
-    let Message { exchange, routing_key, properties, body } = &fetched.message;
+    let Message { exchange, routing_key, properties, body, .. } = &fetched.message;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let payload = body.slice(..body.len().min(truncate));
     let (payload, encoding) = match std::str::from_utf8(&payload) {

@@ -1,5 +1,5 @@
 //! Lists, cancels and reschedules the messages in delayed-message exchanges. These are
-//! found by their `message-id`. Changes go the way of a client's publish (`warren_shard::order`).
+//! found by their `message-id`. Changes go the way of a client's publish (`warren_convert::amqp091::schedule`).
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,11 +12,11 @@ use warren_broker::shard::ScheduledMessage;
 use warren_catalog::Verb;
 use warren_clients::channel::Publish;
 use warren_clients::request::Published;
+use warren_convert::amqp091::{delay, schedule};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::PeerError;
-use warren_shard::{delay, order};
 
 use crate::auth::User;
 use crate::error::{ApiError, refusal};
@@ -147,7 +147,7 @@ pub(crate) async fn cancel(
     Shared(api): Shared<Api>,
     Path((vhost, exchange, id)): Single,
 ) -> Result<StatusCode, ApiError> {
-    change(&api, &user, &vhost, &exchange, &id, [(order::HEADER, Value::from("cancel"))].into()).await
+    change(&api, &user, &vhost, &exchange, &id, [(schedule::HEADER, Value::from("cancel"))].into()).await
 }
 
 pub(crate) async fn reschedule(
@@ -169,7 +169,7 @@ pub(crate) async fn reschedule(
             u32::MAX / 86_400_000
         ))
     })?;
-    let headers = [(order::HEADER, Value::from("move")), (delay::HEADER, Value::I64(pause.into()))];
+    let headers = [(schedule::HEADER, Value::from("move")), (delay::HEADER, Value::I64(pause.into()))];
     change(&api, &user, &vhost, &exchange, &id, headers.into()).await
 }
 

@@ -1,17 +1,18 @@
 //! A queue with one replica, led by the only node: what clients can rely on from one message to the
 //! next while nothing fails. Nothing is committed before the test says so.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
+mod contract;
 mod idle;
 mod node;
 
 use bytes::Bytes;
+use warren_convert::amqp091::origin;
+use warren_message::Message;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
-use warren_replication::message::{Message, SettleReason};
-use warren_replication::types::{Boot, Epoch, Offset, RESTORES, Session, Version};
+use warren_replication::message::SettleReason;
+use warren_replication::types::{Boot, Epoch, Offset, Session, SessionKind, Version};
+use warren_shard::Settings;
 use warren_shard::step::{CatalogRequest, Effects, Input, Local, ToChannel};
-use warren_shard::{Settings, origin};
 
 use node::{CHANNEL, ME, Node, PEER, QUEUE, count, counted, elected, entry, found, key};
 
@@ -37,7 +38,7 @@ fn a_get_after_a_return_finds_the_message_at_its_place() {
 fn a_returned_message_is_read_again_however_many_bodies_are_kept() {
     // Only one body may be kept. The log is so long that the sparse map does not have every entry,
     // so some are found by reading on from an earlier one.
-    let mut node = Node::with(Settings { queue_cache: 1, ..Settings::default() });
+    let mut node = Node::with(Settings { queue_cache: 1, ..crate::settings() });
     for number in 0..2_100 {
         node.publish(&[b"a"]);
         node.get(number);
@@ -99,7 +100,7 @@ fn a_question_does_not_wait_for_a_publish_that_was_there_already() {
     node.publish(&[b"a"]);
     // The publish is repeated, as after a change of leader. It does not get into another entry.
     node.published = 0;
-    let session = Session { process: ME, connection: CHANNEL.0, channel: CHANNEL.1, opened: 0 };
+    let session = Session::new(ME, CHANNEL.0, CHANNEL.1, 0);
     let message = Message { body: Bytes::from_static(b"a"), ..Message::default() };
     let again = Local::Publish { session, messages: [(1, message)].into_iter().collect() };
     let mut heard = node.say([again, count(2)]);
@@ -110,7 +111,7 @@ fn a_question_does_not_wait_for_a_publish_that_was_there_already() {
 
 #[test]
 fn a_question_waits_for_the_returns_before_it_only() {
-    let mut settings = Settings::default();
+    let mut settings = crate::settings();
     settings.replica.gather_bytes = 0;
     let mut node = Node::with(settings);
     node.publish(&[b"a", b"b", b"c"]);
@@ -189,7 +190,7 @@ fn a_queue_whose_last_consumer_died_with_its_node_deletes_itself() {
     node.peer_consumes();
     node.peer_vanishes();
     assert_eq!(node.requests, [], "it may be a mistake");
-    node.wait(2 * Settings::default().lease_wait());
+    node.wait(2 * crate::settings().lease_wait());
     assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_), ..]), "{:?}", node.requests);
 }
 
@@ -216,9 +217,9 @@ fn a_consumer_that_comes_back_in_time_keeps_its_queue() {
     let mut node = Node::new();
     node.peer_consumes();
     node.peer_vanishes();
-    node.wait(Settings::default().lease_wait() / 2);
+    node.wait(crate::settings().lease_wait() / 2);
     node.peer_consumes();
-    node.wait(2 * Settings::default().lease_wait());
+    node.wait(2 * crate::settings().lease_wait());
     assert_eq!(node.requests, []);
 }
 
@@ -233,7 +234,7 @@ fn nothing_is_delivered_on_a_claim_that_waited_while_its_link_broke() {
     node.turn([Input::LinkDown(PEER.node), Input::LinkUp(PEER)]);
     // The inherited log is committed only at this point.
     node.sync();
-    node.wait(2 * Settings::default().reattach_grace);
+    node.wait(2 * crate::settings().reattach_grace);
     assert_eq!((node.status().ready, node.status().unacked), (1, 0));
     node.peer_claims(2);
     node.sync();
@@ -245,7 +246,7 @@ fn a_new_epoch_alone_deletes_no_queue() {
     let mut node = Node::new();
     node.peer_consumes();
     node.turn([Input::LinkDown(PEER.node), elected(2), Input::Live([ME].into())]);
-    node.wait(2 * Settings::default().reattach_grace);
+    node.wait(2 * crate::settings().reattach_grace);
     assert_eq!(node.requests, []);
 }
 
@@ -304,7 +305,7 @@ fn nothing_comes_into_a_closed_queue_until_its_entry_changes() {
     // The queue was not deleted, so the publish is repeated and the consumer served.
     let heard = node.turn([entry(1, 2)]);
     assert_eq!(heard, [ToChannel::Consuming { consumer: 1, attached: true }]);
-    node.wait(2 * Settings::default().resend_after);
+    node.wait(2 * crate::settings().resend_after);
     assert_eq!(node.close(false, true), closed(2, 0), "it was delivered");
     let totals = node.status().totals;
     assert_eq!((totals.published, totals.delivered, totals.settled), (1, 1, 0));
@@ -352,12 +353,13 @@ impl Node {
             site: Some(Bytes::from_static(site.as_bytes())),
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }
 
     fn link_breaks(&mut self) -> Vec<ToChannel> {
-        let session = Session { process: ME, connection: LINK, channel: CHANNEL.1, opened: 0 };
+        let session = Session::new(ME, LINK, CHANNEL.1, 0);
         let mut heard = self.say([Local::ChannelClosed { session }]);
         heard.append(&mut self.sync());
         heard
@@ -495,9 +497,9 @@ fn what_comes_back_from_a_backup_says_that_it_may_have_been_delivered() {
         if before > 1 {
             node.turn([elected(before)]);
         }
-        let session = Session { process: ME, connection: RESTORES | 1, channel: 1, opened: 0 };
-        let home = origin::queue(8, "/", "q", QUEUE);
-        let properties = origin::mark(&home, &Bytes::from_static(&[0, 0]), Offset(0), Offset(0));
+        let session = Session { kind: SessionKind::Restore, ..Session::new(ME, 1, 1, 0) };
+        let home = warren_message::RemoteQueue { cluster: 8, name: 9, queue: 3 };
+        let properties = origin::write(&home, &Bytes::from_static(&[0, 0]), 0, 0);
         let message = Message { properties, body: Bytes::from_static(b"old"), ..Message::default() };
         node.say([Local::Publish { session, messages: vec![(1, message)] }]);
         node.sync();
@@ -513,7 +515,7 @@ fn what_comes_back_from_a_backup_says_that_it_may_have_been_delivered() {
 
 #[test]
 fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
-    let settings = Settings { publisher_sessions: 2, ..Settings::default() };
+    let settings = Settings { publisher_sessions: 2, ..crate::settings() };
     let mut node = Node::with(settings.clone());
     // Sends the first message of each session, and says how many messages there are then.
     let send = |node: &mut Node, sessions: &[u128]| {

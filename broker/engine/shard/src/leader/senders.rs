@@ -1,40 +1,39 @@
-//! Messages that may come again over another connection say where they come from: a queue of another
-//! site, or their publisher's session. The queue takes each once (§4.8). This reads the origins, and
-//! ends those from which nothing can come any more.
+//! The identities under which a message may arrive again over another connection: an origin (§4.8) or a named
+//! producer (§4.10). This takes them out of the envelopes, and ends origins that can send nothing more.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::message::Message;
-use warren_replication::step::{Origin, Proposal, Terms};
-use warren_replication::types::{Moment, RemoteQueue, Session};
+use warren_message::{Message, Origin, RemoteQueue, Sender};
+use warren_replication::step::{Proposal, Terms};
+use warren_replication::types::Moment;
 
 use super::Log;
-use crate::origin;
 use crate::settings::Settings;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Origins {
+pub(crate) struct Senders {
     /// When each publisher's session was last heard of. A new leader counts from its own beginning.
     heard: BTreeMap<RemoteQueue, Moment>,
     looked: Option<Moment>,
 }
 
-impl Origins {
-    /// Takes the origins out of the messages; nothing if none has one.
-    pub(crate) fn take(
-        &mut self,
-        session: Session,
-        messages: &mut [(u64, Message)],
-        log: &mut Log<'_>,
-    ) -> Vec<Option<Origin>> {
-        let origins = if session.brings_origins() { origin::take(messages) } else { origin::take_sequences(messages) };
+impl Senders {
+    /// Takes the senders out of the envelopes. The result is empty if no message has one.
+    pub(crate) fn take(&mut self, messages: &mut [(u64, Message)], log: &mut Log<'_>) -> Vec<Sender> {
+        let mut senders = Vec::new();
+        for (nth, (_, message)) in messages.iter_mut().enumerate() {
+            if let Some(sender) = message.envelope.take_sender() {
+                senders.resize_with(nth, Sender::default);
+                senders.push(sender);
+            }
+        }
         let mut last = None;
-        for Origin { queue, .. } in origins.iter().flatten() {
+        for Origin { queue, .. } in senders.iter().filter_map(|sender| sender.origin.as_ref()) {
             if last.replace(queue) == Some(queue) {
                 continue;
             }
-            if origin::is_publisher(queue) {
+            if queue.is_session() {
                 self.heard.insert(*queue, log.clock.now);
             } else if log.queue_state().sessions().origin(queue).is_none() {
                 // The queue there may have been deleted and made again under the same name.
@@ -44,7 +43,7 @@ impl Origins {
                 }
             }
         }
-        origins
+        senders
     }
 
     /// Ends publishers' sessions that have been silent for long, and the oldest if there are too many.
@@ -52,7 +51,7 @@ impl Origins {
         let (now, linger, most) = (log.clock.now, settings.session_linger, settings.publisher_sessions);
         if self.looked.is_none_or(|at| now.micros_since(at) >= linger / 16) {
             self.looked = Some(now);
-            for inherited in log.queue_state().sessions().origins().filter(|queue| origin::is_publisher(queue)) {
+            for inherited in log.queue_state().sessions().origins().filter(|queue| queue.is_session()) {
                 self.heard.entry(*inherited).or_insert(now);
             }
         } else if self.heard.len() <= most + most / 4 {
@@ -70,12 +69,12 @@ impl Origins {
     }
 }
 
-/// Adds the origins to the terms.
-pub(crate) fn with_origins(terms: Option<Box<Terms>>, origins: Vec<Option<Origin>>) -> Option<Box<Terms>> {
-    if origins.is_empty() {
+/// Adds the senders to the terms.
+pub(crate) fn with_senders(terms: Option<Box<Terms>>, senders: Vec<Sender>) -> Option<Box<Terms>> {
+    if senders.is_empty() {
         return terms;
     }
     let mut terms = terms.unwrap_or_default();
-    terms.origins = origins;
+    terms.senders = senders;
     Some(terms)
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_message::Message;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
-use warren_replication::message::Message;
 use warren_replication::step::Write;
 use warren_replication::types::{
     Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
@@ -42,7 +42,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new() -> Self {
-        Self::with(Settings::default())
+        Self::with(crate::settings())
     }
 
     pub(super) fn with(settings: Settings) -> Self {
@@ -106,7 +106,7 @@ impl Node {
     }
 
     pub(super) fn publishing(&mut self, bodies: &[&'static [u8]]) -> Local {
-        let session = Session { process: ME, connection: CHANNEL.0, channel: CHANNEL.1, opened: 0 };
+        let session = Session::new(ME, CHANNEL.0, CHANNEL.1, 0);
         let messages = bodies.iter().map(|body| {
             self.published += 1;
             (self.published, Message { body: Bytes::from_static(body), ..Message::default() })
@@ -127,6 +127,7 @@ impl Node {
             site: None,
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }
@@ -176,6 +177,7 @@ impl Node {
             site: None,
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];

@@ -1,13 +1,12 @@
 //! What an idle queue gives back, and that clients see none of it.
 
 use warren_replication::message::SettleReason;
-use warren_shard::Settings;
 use warren_shard::step::{Input, Local, ToChannel};
 
-use crate::node::{ME, Node, PEER, found, key};
+use super::node::{ME, Node, PEER, found, key};
 
 fn idle(node: &mut Node) {
-    node.wait(5 * Settings::default().sleep_after);
+    node.wait(5 * crate::settings().sleep_after);
 }
 
 #[test]

@@ -1,22 +1,22 @@
 //! A stream with one replica, led by the only node: where readers begin, what gives them room, and
 //! how they read a log that is far larger than memory.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_convert::amqp091::origin;
+use warren_message::Message;
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
-use warren_replication::message::Message;
 use warren_replication::record;
 use warren_replication::step::Write;
 use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, RESTORES, Session, Version,
+    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, SessionKind,
+    Version,
 };
 use warren_shard::step::{Effects, Input, Local, QueueInfo, QueueStatus, ReadRequest, ToChannel};
-use warren_shard::{Settings, Shard, origin};
+use warren_shard::{Settings, Shard};
 
 const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
@@ -116,7 +116,7 @@ impl Node {
                 if !self.idle.contains(&consumer) {
                     let count = messages.len() as u32;
                     inputs.push(Input::Local(QUEUE, Local::Written(key(consumer), count)));
-                    inputs.push(Input::Local(QUEUE, Local::Credit(key(consumer), count)));
+                    inputs.push(Input::Local(QUEUE, Local::Acknowledged(key(consumer), count)));
                 }
             }
         }
@@ -139,7 +139,7 @@ impl Node {
 
     /// Publishes one entry with this many messages.
     fn publish(&mut self, count: u64) {
-        let session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+        let session = Session::new(ME, 1, 1, 0);
         let messages = (self.published..self.published + count)
             .map(|offset| (offset + 1, Message { body: body(offset), ..Message::default() }))
             .collect();
@@ -159,6 +159,7 @@ impl Node {
             site: None,
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         self.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
@@ -191,12 +192,12 @@ fn body(offset: u64) -> Bytes {
 
 /// Memory for only a few entries, so that the sparse map of a log soon has gaps.
 fn small() -> Settings {
-    Settings { queue_cache: 8 << 10, shard_cache: 8 << 10, read_bytes: 2 << 10, ..Settings::default() }
+    Settings { queue_cache: 8 << 10, shard_cache: 8 << 10, read_bytes: 2 << 10, ..crate::settings() }
 }
 
 #[test]
 fn readers_begin_where_they_ask_to() {
-    let mut node = Node::new(Rules::default(), Settings::default());
+    let mut node = Node::new(Rules::default(), crate::settings());
     node.publish(3);
     node.wait(10 * SECOND);
     let between = node.now.0 / 1_000 - 5_000;
@@ -224,12 +225,12 @@ fn readers_begin_where_they_ask_to() {
 
 #[test]
 fn acknowledgements_give_room_and_nothing_else_does() {
-    let mut node = Node::new(Rules::default(), Settings::default());
+    let mut node = Node::new(Rules::default(), crate::settings());
     node.idle.insert(1);
     node.publish(10);
     node.consume(1, ReadFrom::First, 3);
     let written = |count| Input::Local(QUEUE, Local::Written(key(1), count));
-    let acked = |count| Input::Local(QUEUE, Local::Credit(key(1), count));
+    let acked = |count| Input::Local(QUEUE, Local::Acknowledged(key(1), count));
     node.turns(vec![written(3)]);
     assert_eq!((node.read(1), node.status().unacked), (vec![0, 1, 2], 3));
     node.turns(vec![acked(2)]);
@@ -248,10 +249,10 @@ fn readers_go_on_under_the_next_leader_without_gap_or_repetition() {
     node.consume(1, ReadFrom::First, 10);
     node.consume(2, ReadFrom::First, 3);
     node.consume(3, ReadFrom::Next, 10);
-    node.turns(vec![Input::Local(QUEUE, Local::Credit(key(2), 1))]);
+    node.turns(vec![Input::Local(QUEUE, Local::Acknowledged(key(2), 1))]);
     assert_eq!(node.read(2), [0, 1, 2, 3]);
     let epoch = node.elected(2);
-    let session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+    let session = Session::new(ME, 1, 1, 0);
     let message = Message { body: body(5), ..Message::default() };
     node.published += 1;
     let publish = Local::Publish { session, messages: vec![(6, message)] };
@@ -260,7 +261,7 @@ fn readers_go_on_under_the_next_leader_without_gap_or_repetition() {
     assert_eq!(node.read(1), (0..8).collect::<Vec<_>>());
     assert_eq!(node.read(3), [5, 6, 7]);
     assert_eq!(node.read(2), [0, 1, 2, 3], "it still has three that it has not acknowledged");
-    node.turns(vec![Input::Local(QUEUE, Local::Credit(key(2), 2))]);
+    node.turns(vec![Input::Local(QUEUE, Local::Acknowledged(key(2), 2))]);
     assert_eq!(node.read(2), [0, 1, 2, 3, 4, 5]);
 }
 
@@ -268,7 +269,7 @@ fn readers_go_on_under_the_next_leader_without_gap_or_repetition() {
 /// turn in which that log is committed.
 #[test]
 fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
-    let mut node = Node::new(Rules::default(), Settings::default());
+    let mut node = Node::new(Rules::default(), crate::settings());
     node.publish(2);
     let mut effects = Effects::default();
     let clock = |now: Moment| Clock { now, wall: now.0 / 1_000 };
@@ -291,6 +292,7 @@ fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
         site: None,
         standing: Default::default(),
         share: None,
+        flow: None,
     };
     node.turns(vec![
         Input::Persisted(effects.ticket),
@@ -329,7 +331,7 @@ fn a_long_log_is_read_by_many_from_anywhere() {
     for number in 1..=3 {
         node.turns(vec![
             Input::Local(QUEUE, Local::Written(key(number), 1)),
-            Input::Local(QUEUE, Local::Credit(key(number), 1)),
+            Input::Local(QUEUE, Local::Acknowledged(key(number), 1)),
         ]);
     }
     node.publish(1);
@@ -366,14 +368,17 @@ fn what_is_beyond_the_size_goes_and_readers_begin_behind_it() {
     }
     // A reader whose next message was removed goes on with the oldest one left.
     node.idle.clear();
-    node.turns(vec![Input::Local(QUEUE, Local::Written(key(1), 1)), Input::Local(QUEUE, Local::Credit(key(1), 1))]);
+    node.turns(vec![
+        Input::Local(QUEUE, Local::Written(key(1), 1)),
+        Input::Local(QUEUE, Local::Acknowledged(key(1), 1)),
+    ]);
     assert_eq!(node.read(1), std::iter::once(0).chain(first..1_101).collect::<Vec<_>>());
 }
 
 #[test]
 fn what_is_too_old_goes_and_nothing_younger() {
     let rules = Rules { kind: Kind::Stream { max_age: Some(60_000) }, ..Rules::default() };
-    let mut node = Node::new(rules, Settings::default());
+    let mut node = Node::new(rules, crate::settings());
     for _ in 0..100 {
         node.publish(1);
         node.wait(SECOND);
@@ -389,13 +394,13 @@ fn what_is_too_old_goes_and_nothing_younger() {
 /// at the offsets that these had, also if that is interrupted and done again.
 #[test]
 fn a_restored_stream_has_its_old_offsets() {
-    let mut node = Node::new(Rules::default(), Settings::default());
-    let home = origin::queue(8, "/", "events", QueueId(3));
+    let mut node = Node::new(Rules::default(), crate::settings());
+    let home = warren_message::RemoteQueue { cluster: 8, name: 9, queue: 3 };
     assert_eq!(node.shard.brought(QUEUE, &home), Some(vec![]));
     for (run, end) in [(1, 503), (2, 506)] {
-        let session = Session { process: ME, connection: RESTORES | run, channel: 1, opened: 0 };
+        let session = Session { kind: SessionKind::Restore, ..Session::new(ME, run, 1, 0) };
         let messages = (500..end).zip(1..).map(|(offset, sequence)| {
-            let properties = origin::mark(&home, &Bytes::from_static(&[0, 0]), Offset(offset), Offset(0));
+            let properties = origin::write(&home, &Bytes::from_static(&[0, 0]), offset, 0);
             (sequence, Message { properties, body: body(offset), ..Message::default() })
         });
         let messages = messages.collect();

@@ -1,14 +1,13 @@
 //! The client side of a queue that another node leads.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_message::Message;
 use warren_queue_messages::{
     ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ToEntry, ToLeader,
 };
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::types::{
     Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
 };
@@ -90,13 +89,14 @@ fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {
         site: None,
         standing: Default::default(),
         share: None,
+        flow: None,
     };
     Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover })
 }
 
 /// A node with these consumers of the queue.
 fn node(consumers: &[u64]) -> Shard {
-    let mut shard = Shard::new(ME, Settings::default());
+    let mut shard = Shard::new(ME, crate::settings());
     let consume = consumers.iter().map(|number| consume(*number, false, false));
     let lease = Input::Lease(Moment(u64::MAX));
     let said = turn(&mut shard, [lease, elected(1), Input::LinkUp(LEADER)].into_iter().chain(consume));
@@ -106,7 +106,7 @@ fn node(consumers: &[u64]) -> Shard {
 
 #[test]
 fn a_queue_that_slept_through_a_broken_link_claims_over_the_next() {
-    let mut shard = Shard::new(ME, Settings { sleep_after: 0, ..Settings::default() });
+    let mut shard = Shard::new(ME, Settings { sleep_after: 0, ..crate::settings() });
     turn(&mut shard, [Input::Lease(Moment(u64::MAX)), elected(1), Input::LinkUp(LEADER), consume(1, false, false)]);
     turn(&mut shard, [from_leader(ToEntry::Consuming { consumer: key(1), outcome: ConsumeOutcome::Attached })]);
     for input in [Input::Tick, Input::Tick, Input::LinkDown(LEADER.node)] {
@@ -134,7 +134,7 @@ fn a_return_counts_once_the_outdated_channel_is_gone() {
     let mut shard = node(&[1, 2]);
     turn(&mut shard, [delivered(1, 0)]);
     turn(&mut shard, [delivered(2, 1)]);
-    let session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+    let session = Session::new(ME, 1, 1, 0);
     let said = turn(&mut shard, [Input::Local(QUEUE, Local::ChannelClosed { session })]);
     assert_eq!(said, [ToLeader::Cancel { consumer: key(1) }]);
     let said = turn(&mut shard, [Input::Local(QUEUE, Local::Return(vec![Offset(0)]))]);
@@ -182,7 +182,7 @@ fn a_consumer_that_wants_to_be_told_of_another_leader_is_cancelled_then() {
 /// All of them together would send more than a link should buffer.
 #[test]
 fn very_many_queues_begin_to_speak_some_at_a_time() {
-    let mut shard = Shard::new(ME, Settings::default());
+    let mut shard = Shard::new(ME, crate::settings());
     let claims = |shard: &mut Shard, inputs: Vec<Input>| -> Vec<u64> {
         let mut effects = Effects::default();
         shard.turn(Clock { now: Moment(1_000_000), wall: 1_000 }, inputs, &mut effects);

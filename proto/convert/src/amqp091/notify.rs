@@ -1,41 +1,40 @@
-//! What a publisher wants to hear of its message. Read in the same way where the message is
-//! published, where it waits, and where the notice is written.
+//! The headers by which a publisher requests notifications about its message.
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Value};
 
-use crate::delay;
+use super::delay;
 
-/// The header with the name of the queue that gets the notices.
+/// The header with the name of the queue that receives the notifications.
 pub const HEADER: &str = "x-notify";
-/// The header with the milliseconds after which a notice says that the message still waits.
+/// The header with the milliseconds after which a notification reports that the message is still queued.
 pub const CHECK_AFTER: &str = "x-check-after";
 
-/// What a publisher wants to hear of its message.
+/// A publisher's request for notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
-    /// The queue that gets the notices.
+pub struct Request {
+    /// The queue that receives the notifications.
     pub queue: Bytes,
-    /// Milliseconds after which it wants to hear that the message is still in its queue.
+    /// Milliseconds after which a notification reports that the message is still queued.
     pub check_after: Option<u64>,
 }
 
-/// Reads the headers; `None` if the publisher wants to hear nothing.
+/// Reads the headers; `None` if the publisher requests no notifications.
 ///
 /// # Errors
-/// What is wrong with one of them.
-pub fn read(headers: &FieldTable) -> Result<Option<Wish>, &'static str> {
+/// The reply text for an invalid header.
+pub fn read(headers: &FieldTable) -> Result<Option<Request>, &'static str> {
     let queue = match headers.get(HEADER) {
         None => return Ok(None),
         Some(Value::LongStr(queue)) => queue,
         Some(_) => return Err("invalid message: header 'x-notify' must be the name of a queue"),
     };
-    let check_after = headers.get(CHECK_AFTER).map(|said| {
-        let is_text = matches!(said, Value::LongStr(_));
-        let millis = delay::number(&said).filter(|_| !is_text).and_then(|millis| u64::try_from(millis).ok());
+    let check_after = headers.get(CHECK_AFTER).map(|value| {
+        let is_text = matches!(value, Value::LongStr(_));
+        let millis = delay::number(&value).filter(|_| !is_text).and_then(|millis| u64::try_from(millis).ok());
         millis.ok_or("invalid message: header 'x-check-after' must be a number of milliseconds")
     });
-    Ok(Some(Wish { queue, check_after: check_after.transpose()? }))
+    Ok(Some(Request { queue, check_after: check_after.transpose()? }))
 }
 
 /// Whether this is the name of one of the two headers.
@@ -51,11 +50,11 @@ mod tests {
     #[test]
     fn a_publisher_names_a_queue_and_perhaps_a_time() {
         let of = |check: Value| read(&FieldTable::from([(HEADER, Value::from("q")), (CHECK_AFTER, check)]));
-        let wish = |check_after| Ok(Some(Wish { queue: "q".into(), check_after }));
-        assert_eq!(read(&FieldTable::from([(HEADER, Value::from("q"))])), wish(None));
+        let request = |check_after| Ok(Some(Request { queue: "q".into(), check_after }));
+        assert_eq!(read(&FieldTable::from([(HEADER, Value::from("q"))])), request(None));
         assert_eq!(
             (of(Value::from(5)), of(Value::F64(5.5)), of(Value::from(0))),
-            (wish(Some(5)), wish(Some(5)), wish(Some(0)))
+            (request(Some(5)), request(Some(5)), request(Some(0)))
         );
         for odd in [Value::from("5"), Value::from(-1), Value::from(true)] {
             assert!(of(odd).is_err_and(|text| text.contains(CHECK_AFTER)));

@@ -1,17 +1,15 @@
 //! Messages that wait on a leader with one replica: returned ones that rest, and those of a waiting
 //! room, which publishes cancel and move.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+use warren_message::Message;
 use warren_queue::{DeadLetter, Kind, Reason, Retry, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage, ToLeader};
-use warren_replication::message::Message;
 use warren_replication::step::Write;
 use warren_replication::types::{
     Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
@@ -21,7 +19,7 @@ use warren_shard::{Settings, Shard};
 
 const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-const SESSION: Session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+const SESSION: Session = Session::new(ME, 1, 1, 0);
 
 /// A node that leads the queue, with a disk that syncs at once and a mover that answers at once.
 struct Node {
@@ -41,7 +39,7 @@ struct Node {
 
 impl Node {
     fn new(rules: Rules) -> Self {
-        let mut settings = Settings { read_bytes: 64, ..Settings::default() };
+        let mut settings = Settings { read_bytes: 64, ..crate::settings() };
         // The clock does not advance during a turn.
         settings.replica.gather_delay = 0;
         let mut node = Self {
@@ -158,7 +156,9 @@ impl Node {
         let heard = self.publish(&[(id, "", headers)]);
         let answer = (self.published, self.published);
         match &heard[..] {
-            [ToChannel::Confirmed(QUEUE, ranges)] if ranges == &[answer] => true,
+            [ToChannel::Confirmed(QUEUE, confirms)] if confirms.iter().map(|confirm| confirm.range()).eq([answer]) => {
+                true
+            }
             [ToChannel::Missed(QUEUE, ranges)] if ranges == &[answer] => false,
             other => panic!("{other:?}"),
         }

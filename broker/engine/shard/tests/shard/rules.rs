@@ -1,15 +1,15 @@
 //! The rules of a queue on a leader with one replica: when messages expire, move to an exchange,
 //! make room, come first, or are dropped.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-
 use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+use warren_convert::amqp091::mark;
+use warren_message::Message;
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Share};
-use warren_replication::message::{Message, SettleReason, marked};
+use warren_replication::message::SettleReason;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::step::Write;
@@ -51,7 +51,7 @@ struct Node {
 
 impl Node {
     fn new(rules: Rules) -> Self {
-        let mut settings = Settings { transfer_messages: 4, read_bytes: 64, ..Settings::default() };
+        let mut settings = Settings { transfer_messages: 4, read_bytes: 64, ..crate::settings() };
         // The clock does not advance during a turn.
         settings.replica.gather_delay = 0;
         let mut node = Self {
@@ -185,6 +185,7 @@ impl Node {
             site: None,
             standing: Default::default(),
             share: None,
+            flow: None,
         };
         change(&mut spec);
         self.say(Local::Consume { spec, cancel_on_failover: false });
@@ -200,7 +201,7 @@ impl Node {
 
     fn publish(&mut self, body: &'static str, properties: &Bytes) -> Vec<ToChannel> {
         self.published += 1;
-        let session = Session { process: ME, connection: 1, channel: 1, opened: 0 };
+        let session = Session::new(ME, 1, 1, 0);
         let properties = properties.clone();
         let exchange = self.exchange.clone();
         let message = Message { exchange, body: Bytes::from_static(body.as_bytes()), properties, ..Message::default() };
@@ -298,7 +299,7 @@ fn watched(check_after: Option<i64>) -> Bytes {
     let check = check_after.map(|after| ("x-check-after", Value::I64(after)));
     let headers = [("x-notify", Value::from("heard"))].into_iter().chain(check);
     let headers = headers.map(|(name, value)| (Bytes::from_static(name.as_bytes()), value)).collect();
-    marked(&PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode())
+    mark::set(&PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode())
 }
 
 fn moves(reason: Reason, bodies: &[&str]) -> Vec<(Reason, String)> {
@@ -403,6 +404,7 @@ fn what_lives_for_no_time_reaches_only_those_who_wait() {
         site: None,
         standing: Default::default(),
         share: None,
+        flow: None,
     };
     node.say(Local::Consume { spec, cancel_on_failover: false });
     let heard = node.publish("somebody's", &plain());
@@ -783,7 +785,7 @@ fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
     // The new leader gets the publishes before it has read its log.
     node.epoch += 1;
     node.assign();
-    let session = Session { process: ME, connection: 2, channel: 1, opened: 0 };
+    let session = Session::new(ME, 2, 1, 0);
     let message = |body: &'static str, key| Message { body: body.into(), properties: keyed(key), ..Message::default() };
     let messages = vec![(1, message("again", "1")), (2, message("twin", "2")), (3, message("twin", "1"))];
     assert!(!refused(&node.say(Local::Publish { session, messages })));

@@ -1,24 +1,23 @@
-//! Orders to a waiting room: publishes that cancel or move messages which wait there
-//! (`crate::order`). The leader decides when it proposes the order: if no such message waits, the
-//! publish is refused, and that is a record like any other (§4.8). So each order counts once, however
-//! often it is sent.
+//! Schedule commands: publishes to a delay queue that cancel or move its messages (`crate::schedule`). The
+//! leader decides when it proposes the command. If no such message is queued, the publish is refused, which is
+//! a record like any other (§4.8). Each command therefore counts once, however often it is sent.
 //!
-//! An order has to find what its channel published before it. So it waits until that is committed,
-//! and everything behind it in its channel waits with it.
+//! A command has to find what its channel published before it. It waits until that is committed, and
+//! everything behind it in its channel waits with it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use warren_amqp::Properties;
+use warren_message::{Message, ScheduleCommand};
 use warren_queue::{Kind, Reason};
 use warren_queue_messages::ToLeader;
-use warren_replication::message::{Message, SettleReason};
+use warren_replication::message::SettleReason;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::types::{NodeId, Offset, Session};
 
-use super::{Leader, Log, only, with_origins};
+use super::{Leader, Log, only, with_senders};
 use crate::cluster_view::ClusterView;
-use crate::order::{self, Order, Taken};
+use crate::schedule::StoredCommand;
 use crate::step::TraceEvent;
 
 /// A publish with the number of the one before it in this queue.
@@ -29,7 +28,7 @@ struct Publish {
     message: Message,
 }
 
-/// The publishes of one session, from an order on.
+/// The publishes of one session, from a command on.
 #[derive(Debug, Serialize, Deserialize)]
 struct Held {
     floor: u64,
@@ -52,11 +51,11 @@ impl Held {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Orders {
+pub(super) struct Commands {
     held: BTreeMap<Session, Held>,
 }
 
-impl Orders {
+impl Commands {
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
@@ -67,21 +66,21 @@ impl Orders {
     }
 }
 
-/// The order in a message, if it is one. Entry nodes refuse incomplete ones.
-fn read(message: &Message) -> Option<(Order, bytes::Bytes)> {
-    let properties = order::is_likely(&message.properties).then(|| Properties::parse(&message.properties).ok());
-    order::read(&properties??).ok()?
+/// The command in a message, if it is one. Entry nodes refuse incomplete ones.
+fn read(message: &Message) -> Option<(ScheduleCommand, bytes::Bytes)> {
+    let envelope = message.envelope.decode()?;
+    envelope.annotations.schedule.zip(envelope.id)
 }
 
 impl Leader {
-    /// Holds orders to a waiting room, and the publishes behind them in their sessions. Returns what
+    /// Holds commands to a delay queue, and the publishes behind them in their sessions. Returns what
     /// can be handled now.
-    pub(super) fn hold_orders(&mut self, message: ToLeader) -> Option<ToLeader> {
+    pub(super) fn hold_commands(&mut self, message: ToLeader) -> Option<ToLeader> {
         if self.rules.kind != Kind::Delayed {
             return Some(message);
         }
         let ToLeader::Publish { session, floor, prev, mut messages } = message else { return Some(message) };
-        if let Some(held) = self.orders.held.get_mut(&session) {
+        if let Some(held) = self.commands.held.get_mut(&session) {
             held.add(floor, prev, messages);
             return None;
         }
@@ -90,14 +89,14 @@ impl Leader {
             let before = messages.last().map_or(prev, |(sequence, _)| *sequence);
             let mut held = Held { floor, publishes: VecDeque::new() };
             held.add(floor, before, behind);
-            self.orders.held.insert(session, held);
+            self.commands.held.insert(session, held);
         }
         (!messages.is_empty()).then_some(ToLeader::Publish { session, floor, prev, messages })
     }
 
-    /// Follows the orders that have nothing to wait for any more. Messages that are due have left
+    /// Follows the commands that have nothing to wait for any more. Messages that are due have left
     /// before this, so that none of them counts as waiting.
-    pub(super) fn follow_orders(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(super) fn follow_commands(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         if self.rules.kind != Kind::Delayed {
             return;
         }
@@ -106,18 +105,18 @@ impl Leader {
             let offsets = over.into_iter().map(Offset).collect();
             log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
         }
-        // Before all nodes know orders, one of them could take an order in the log for a message.
-        if self.orders.is_empty() || !self.rules.reschedules || self.intake.has_more() {
+        // Before all nodes know commands, one of them could take a command in the log for a message.
+        if self.commands.is_empty() || !self.rules.reschedules || self.intake.has_more() {
             return;
         }
-        for (session, mut held) in std::mem::take(&mut self.orders.held) {
+        for (session, mut held) in std::mem::take(&mut self.commands.held) {
             while let Some(Publish { prev, sequence, message }) = held.publishes.pop_front() {
                 match read(&message) {
                     Some(_) if self.questions.is_publishing(&session) => {
                         held.publishes.push_front(Publish { prev, sequence, message });
                         break;
                     }
-                    Some(order) => self.follow((session, held.floor, prev), (sequence, message), order, log),
+                    Some(command) => self.follow((session, held.floor, prev), (sequence, message), command, log),
                     None => {
                         let messages = vec![(sequence, message)];
                         let publish = ToLeader::Publish { session, floor: held.floor, prev, messages };
@@ -126,7 +125,7 @@ impl Leader {
                 }
             }
             if !held.publishes.is_empty() {
-                self.orders.held.insert(session, held);
+                self.commands.held.insert(session, held);
             }
         }
     }
@@ -135,45 +134,45 @@ impl Leader {
         &mut self,
         (session, floor, prev): (Session, u64, u64),
         (sequence, message): (u64, Message),
-        (order, id): (Order, bytes::Bytes),
+        (command, id): (ScheduleCommand, bytes::Bytes),
         log: &mut Log<'_>,
     ) {
         let Some(queue) = &mut self.queue else { return };
         let targets = self.intake.schedule.waiting(queue, &id);
         let mut messages = vec![(sequence, message)];
-        let origins = self.origins.take(session, &mut messages, log);
+        let senders = self.senders.take(&mut messages, log);
         let refusal = targets.is_empty().then(|| Box::new(Terms { room: Some((0, 0)), ..Terms::default() }));
         if refusal.is_none() {
-            messages = vec![(sequence, Taken { order, targets: targets.clone() }.write())];
+            messages = vec![(sequence, StoredCommand { command, targets: targets.clone() }.write())];
         }
-        let (terms, offset) = (with_origins(refusal, origins), log.replica.next_offset().0);
+        let (terms, offset) = (with_senders(refusal, senders), log.replica.next_offset().0);
         let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
         self.questions.publishing(session, entry);
         if log.replica.next_offset().0 == offset {
             // It was refused, or decided before, or an earlier publish is missing.
             return;
         }
-        match order {
-            Order::Move(_) => self.intake.schedule.moving(queue, &targets, offset),
-            Order::Cancel => {
+        match command {
+            ScheduleCommand::Move(_) => self.intake.schedule.moving(queue, &targets, offset),
+            ScheduleCommand::Cancel => {
                 targets.iter().for_each(|target| _ = queue.settle(*target));
                 let event = TraceEvent::Leaves(SettleReason::Purged);
                 self.traces.all(targets.iter().copied().map(Offset).map(only), &event);
-                // The order goes last: as long as it is there, it holds.
+                // The command goes last: as long as it is there, it holds.
                 let offsets = targets.into_iter().chain([offset]).map(Offset).collect();
                 log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
             }
         }
     }
 
-    /// The messages of a waiting room that are due after this time and offset, in this order; at most
+    /// The messages of a delay queue that are due after this time and offset, in this order; at most
     /// so many. `None` while they are not all known.
     pub(crate) fn scheduled(&self, after: (u64, u64), most: usize) -> Option<Vec<(u64, u64)>> {
         let queue = self.queue.as_ref().filter(|_| !self.intake.has_more())?;
         Some(self.intake.schedule.after(queue, after, most))
     }
 
-    /// Messages whose rest is over are ready, unless they wait for their time in a waiting room. Those
+    /// Messages whose rest is over are ready, unless they wait for their time in a delay queue. Those
     /// move on.
     pub(super) fn are_due(&mut self, awake: Vec<u64>, now: u64, log: &mut Log<'_>) {
         let Some(queue) = self.queue.as_mut().filter(|_| self.rules.kind == Kind::Delayed) else { return };

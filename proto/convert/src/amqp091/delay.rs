@@ -1,8 +1,9 @@
-//! How long a delayed-message exchange delays a message. Read in the same way where the message is
-//! routed and where it waits.
+//! The header `x-delay`: how long a delayed-message exchange delays a message.
 
 use warren_amqp::{FieldTable, Properties, Value};
-use warren_replication::message::{Message, marked};
+use warren_message::Message;
+
+use super::{BARE, converted, mark};
 
 /// The header with the delay in milliseconds.
 pub const HEADER: &str = "x-delay";
@@ -12,21 +13,21 @@ pub const HEADER: &str = "x-delay";
 /// integer.
 #[must_use]
 pub fn read(headers: &FieldTable) -> Option<u32> {
-    let said = headers.get(HEADER)?;
-    u32::try_from(number(&said)?).ok().filter(|delay| *delay > 0)
+    let value = headers.get(HEADER)?;
+    u32::try_from(number(&value)?).ok().filter(|delay| *delay > 0)
 }
 
 /// A number as clients write it, without its fraction.
-pub(crate) fn number(said: &Value) -> Option<i64> {
-    said.as_i64().or_else(|| fraction(said).map(|number| number as i64))
+pub(super) fn number(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| fraction(value).map(|number| number as i64))
 }
 
-fn fraction(said: &Value) -> Option<f64> {
-    match said {
+fn fraction(value: &Value) -> Option<f64> {
+    match value {
         Value::F32(number) => Some((*number).into()),
         Value::F64(number) => Some(*number),
         Value::Decimal { scale, value } => Some(f64::from(*value) / 10_f64.powi((*scale).into())),
-        Value::LongStr(_) => said.as_str()?.parse().ok(),
+        Value::LongStr(_) => value.as_str()?.parse().ok(),
         _ => None,
     }
 }
@@ -34,20 +35,20 @@ fn fraction(said: &Value) -> Option<f64> {
 /// The delay of a message in milliseconds; 0 if it has none.
 #[must_use]
 pub fn of(message: &Message) -> u32 {
-    let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
-    headers.and_then(|headers| read(&headers)).unwrap_or(0)
+    BARE.envelope_of(message).annotations.delay.unwrap_or(0)
 }
 
 /// The message with another delay, of one millisecond at least.
 #[must_use]
 pub fn set(message: Message, millis: u64) -> Message {
+    let message = converted(message);
     let Ok(parsed) = Properties::parse(&message.properties) else { return message };
     let mut builder = parsed.to_builder();
     let others = builder.headers.unwrap_or_default();
     let others = others.iter().filter(|(key, _)| key != HEADER.as_bytes());
     let millis = u32::try_from(millis).unwrap_or(u32::MAX).max(1);
     builder.headers = Some(others.chain([(HEADER.into(), Value::I64(millis.into()))]).collect());
-    let properties = if message.is_marked() { marked(&builder.encode()) } else { builder.encode() };
+    let properties = mark::carry_over(&message.properties, builder.encode());
     Message { properties, ..message }
 }
 

@@ -1,0 +1,123 @@
+//! How a queue follows its entry in the catalog: new epochs and rules, handovers, and the end of its copy.
+
+use std::sync::Arc;
+
+use warren_replication::recovery::Recovery;
+use warren_replication::replica::Replica;
+use warren_replication::step::Event;
+use warren_replication::types::NodeId;
+
+use super::leading::Leading;
+use super::{LocalQueue, Turn};
+use crate::handover::{Asks, Handover};
+use crate::leader::Log;
+use crate::step::{CatalogRequest, QueueInfo, Transfers};
+
+impl LocalQueue {
+    /// The applied catalog has changed the queue.
+    pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
+        let QueueInfo { assignment, handover, witnesses, auto_delete, rules, .. } = info;
+        self.auto_delete = auto_delete && !rules.standby;
+        self.rules = rules;
+        let before = self.assignment.replace(Arc::clone(&assignment));
+        let me = turn.cluster.me;
+        let member = me.member();
+        let keeps = assignment.keeps(member);
+        if keeps && self.copy.is_none() {
+            let settings = turn.cluster.settings.replica.clone();
+            self.recovered(Replica::new(me, Recovery::empty(self.queue), settings));
+        }
+        if before.as_ref().is_none_or(|before| before.epoch != assignment.epoch) {
+            self.detach();
+            if let Some(client) = &mut self.client {
+                client.failed_over(&mut turn.effects.replies);
+            }
+        }
+        for (epoch, _) in witnesses.into_iter().filter(|(_, members)| members.contains(&member)) {
+            if let Some(next) = self.copy.as_ref().and_then(|copy| copy.replica.end_before(epoch)) {
+                turn.effects.requests.push((self.queue, CatalogRequest::Witness { epoch, next }));
+            }
+        }
+        self.copy.iter_mut().for_each(|copy| copy.replica.allow_format_3(self.rules.format_3));
+        self.step(Event::Assigned(Arc::clone(&assignment)), turn);
+        match (&mut self.leading, &mut self.copy) {
+            (Some(Leading::Queue(leader)), Some(copy)) => {
+                leader.assigned(&assignment);
+                let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
+                leader.adopt(&self.rules, &mut log);
+            }
+            (Some(Leading::Stream(stream)), _) => stream.adopt(&self.rules),
+            _ => {}
+        }
+        self.plan_handover(handover, turn);
+        // §6.6: only the applied catalog makes a node drop its copy. If a leader has taken this
+        // node in again since, it counts on this very copy, and the catalog's state is out of date.
+        if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.told() <= assignment.version) {
+            self.drop_copy(turn);
+        }
+        self.attach(turn);
+        self.early_bytes = 0;
+        for (from, message) in std::mem::take(&mut self.early) {
+            self.peer(from, message, turn);
+        }
+    }
+
+    /// Follows the handover that the catalog has planned. When a plan ends within the epoch, its
+    /// version is above everything that this leader has asked for, so the leader may deliver again
+    /// (§6.5).
+    fn plan_handover(&mut self, to: Option<NodeId>, turn: &mut Turn<'_>) {
+        let leads = self.assignment.as_ref().is_some_and(|assignment| self.leads(assignment.epoch));
+        if leads && to.is_some() {
+            self.flush_counters(turn);
+        }
+        let last = self.copy.as_ref().map(|copy| copy.replica.last_awaited());
+        match (to, &mut self.handover) {
+            (Some(to), Some(handover)) if leads && handover.to() == to => handover.amended(),
+            (Some(to), _) if leads => {
+                self.handover = Some(Handover::new(to, last.unwrap_or_default(), turn.cluster.now));
+            }
+            _ => self.handover = None,
+        }
+        let released = self.handover.as_ref().is_some_and(Handover::released);
+        if let Some(leader) = self.leader_mut() {
+            leader.released = released;
+        }
+    }
+
+    /// Takes a handover one step further. Deliveries that this turn has gathered are sent before
+    /// the catalog is asked.
+    pub(super) fn hand_over(&mut self, turn: &mut Turn<'_>) {
+        let (Some(handover), Some(copy), Some(assignment)) = (&mut self.handover, &self.copy, &self.assignment) else {
+            return;
+        };
+        let free = match &self.leading {
+            Some(Leading::Queue(leader)) => leader.is_alone(&turn.cluster),
+            _ => true,
+        };
+        let request = match handover.step(turn.cluster.now, free, &copy.replica, turn.cluster.settings) {
+            Some(Asks::Election(to)) => CatalogRequest::HandOver { from: Arc::clone(assignment), to },
+            Some(Asks::ToGoOn) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
+            None => return,
+        };
+        if let Some(Leading::Queue(leader)) = &mut self.leading {
+            leader.released = handover.released();
+        }
+        turn.effects.requests.push((self.queue, request));
+    }
+
+    pub(super) fn end_epoch(&mut self, turn: &mut Turn<'_>) {
+        self.handover = None;
+        if let Some(leading) = self.leading.take()
+            && leading.end(turn.budget)
+        {
+            turn.effects.transfers.push((self.queue, Transfers::Over));
+        }
+    }
+
+    pub(super) fn drop_copy(&mut self, turn: &mut Turn<'_>) {
+        self.end_epoch(turn);
+        self.copy = None;
+        self.damage = None;
+        turn.effects.writes.push((self.queue, None));
+    }
+}

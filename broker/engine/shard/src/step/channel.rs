@@ -1,0 +1,228 @@
+//! The contract between a shard and the channels of its node, for every protocol.
+
+use warren_message::Message;
+use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, Share};
+use warren_replication::message::SettleReason;
+use warren_replication::reserved::Reservation;
+use warren_replication::types::{Confirm, Offset, QueueId, Session};
+
+/// A channel's request to one queue.
+#[derive(Clone, Debug)]
+pub enum Local {
+    /// Publishes of one session, in order of their sequence numbers.
+    Publish {
+        /// The channel's session.
+        session: Session,
+        /// Each message with its sequence number, which counts from 1 across the whole channel. A batch
+        /// occupies one number per message, from the given one on.
+        messages: Vec<(u64, Message)>,
+    },
+    /// The channel is closed. Its consumers are cancelled, its unacknowledged messages are
+    /// returned, and its session ends once no publish is pending.
+    ChannelClosed {
+        /// The channel's session.
+        session: Session,
+    },
+    /// `basic.consume`.
+    Consume {
+        /// The consumer's options.
+        spec: ConsumerSpec,
+        /// `x-cancel-on-ha-failover`: cancel the consumer when the queue gets another leader.
+        cancel_on_failover: bool,
+    },
+    /// `basic.cancel`.
+    Cancel(ConsumerKey),
+    /// This many deliveries to the consumer were written to its socket.
+    Written(ConsumerKey, u32),
+    /// This many deliveries to this consumer of a stream were acknowledged.
+    Acknowledged(ConsumerKey, u32),
+    /// Replaces the credit of a consumer. Deliveries that are already under way count against it, and still
+    /// arrive if it is lowered. Requires [`warren_queue::Rules::format_3`].
+    Flow {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// How many more messages it may receive, in addition to the deliveries of earlier turns.
+        credit: u32,
+        /// Gives up the credit that cannot be used now; answered by [`ToChannel::Drained`].
+        drain: bool,
+    },
+    /// A request about a named consumer or producer. Requires [`warren_queue::Rules::format_3`].
+    Named {
+        /// The connection that asks.
+        connection: u64,
+        /// The channel that asks.
+        channel: u16,
+        /// Echoed in the answer.
+        request: u64,
+        /// What is requested.
+        named: NamedRequest,
+    },
+    /// The consumer's part of its channel's prefetch has changed.
+    Share(ConsumerKey, Option<Share>),
+    /// `basic.ack`, or reject without requeue.
+    Settle(Vec<Offset>, SettleReason),
+    /// Messages go back to the queue, such as by `basic.nack` with requeue.
+    Return(Vec<Offset>),
+    /// Messages go back to the queue although no client has returned them. They do not rest before
+    /// they are delivered again.
+    GiveBack(Vec<Offset>),
+    /// `basic.get` under this key.
+    Get(ConsumerKey),
+    /// `queue.purge`.
+    Purge {
+        /// The connection that asks.
+        connection: u64,
+        /// The channel that asks.
+        channel: u16,
+        /// Echoed in the answer.
+        request: u64,
+    },
+    /// Asks for the numbers of ready messages and consumers.
+    Count {
+        /// The connection that asks.
+        connection: u64,
+        /// The channel that asks.
+        channel: u16,
+        /// Echoed in the answer.
+        request: u64,
+    },
+    /// Answered like `Count`, once everything said to the queue before has taken effect. Does not
+    /// count as use of the queue (`x-expires`).
+    Barrier {
+        /// The connection that asks.
+        connection: u64,
+        /// The channel that asks.
+        channel: u16,
+        /// Echoed in the answer.
+        request: u64,
+    },
+    /// `queue.delete` with conditions: closes the queue if they hold.
+    Close {
+        /// The connection that asks.
+        connection: u64,
+        /// The channel that asks.
+        channel: u16,
+        /// Echoed in the answer.
+        request: u64,
+        /// Only if it has no consumers.
+        if_unused: bool,
+        /// Only if it has no ready messages.
+        if_empty: bool,
+    },
+}
+
+/// An event for a channel of this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ToChannel {
+    /// The queue has committed these publishes, so they can be confirmed.
+    Confirmed(QueueId, Vec<Confirm>),
+    /// The queue will not take these publishes (ranges of sequence numbers), so they are nacked.
+    Refused(QueueId, Vec<(u64, u64)>),
+    /// These publishes (ranges of sequence numbers) were to change messages of a waiting room, and no
+    /// such message waits. They changed nothing.
+    Missed(QueueId, Vec<(u64, u64)>),
+    /// A delivery for a consumer.
+    Deliver {
+        /// The queue, needed for the acknowledgement.
+        queue: QueueId,
+        /// The consumer's number in this process.
+        consumer: u64,
+        /// The message's offset, needed for the acknowledgement.
+        offset: Offset,
+        /// No message below this offset is left in the queue.
+        floor: Offset,
+        /// Whether it may have been delivered before.
+        redelivered: bool,
+        /// For a link of another site: the number of the reservation (§4.9).
+        reservation: Option<Reservation>,
+        /// How often it was delivered and returned before, if the queue reports that
+        /// ([`warren_queue::Rules::counted`]).
+        count: Option<u32>,
+        /// The message.
+        message: Message,
+    },
+    /// Messages for a consumer of a stream.
+    Read {
+        /// The queue.
+        queue: QueueId,
+        /// The consumer's number in this process.
+        consumer: u64,
+        /// By ascending offset.
+        messages: Vec<(Offset, Message)>,
+    },
+    /// The result of `basic.consume`.
+    Consuming {
+        /// The consumer's number.
+        consumer: u64,
+        /// False if another consumer has the queue exclusively (error 403).
+        attached: bool,
+    },
+    /// The queue has applied a contended [`Share`], or its backlog has begun or ended.
+    Demand {
+        /// The consumer's number.
+        consumer: u64,
+        /// The limit of the share in force.
+        limit: u32,
+        /// Whether messages are waiting that the consumer could get with a larger share.
+        has_backlog: bool,
+    },
+    /// The broker has cancelled the consumer: its queue was deleted, or got another leader and the
+    /// consumer asked for that (`x-cancel-on-ha-failover`). Its unacknowledged messages are
+    /// returned.
+    Cancelled {
+        /// The consumer's number.
+        consumer: u64,
+    },
+    /// A draining consumer has no credit left. This follows all deliveries under that credit.
+    Drained {
+        /// The consumer's number.
+        consumer: u64,
+    },
+    /// Answer to [`Local::Named`].
+    Named {
+        /// The number of the request.
+        request: u64,
+        /// The result.
+        answer: NamedAnswer,
+    },
+    /// Answer to `basic.get`.
+    Got {
+        /// The get's number.
+        get: u64,
+        /// The queue.
+        queue: QueueId,
+        /// The delivery count, as in `Deliver`.
+        count: Option<u32>,
+        /// Offset, redelivered flag, message, and number of ready messages left; `None` if the
+        /// queue is empty.
+        found: Option<(Offset, bool, Message, u64)>,
+    },
+    /// Answer to purge.
+    Purged {
+        /// The number of the request.
+        request: u64,
+        /// How many messages were removed.
+        messages: u64,
+    },
+    /// Answer to `Count` and `Barrier`.
+    Counted {
+        /// The number of the request.
+        request: u64,
+        /// Ready messages.
+        ready: u64,
+        /// Consumers.
+        consumers: u32,
+    },
+    /// Answer to close.
+    Closed {
+        /// The number of the request.
+        request: u64,
+        /// Whether the queue is closed.
+        closing: Closing,
+    },
+    /// The queue was deleted while a consume, get, purge, count or close was waiting (error 404).
+    Gone {
+        /// The consumer's or get's number, or the request.
+        request: u64,
+    },
+}

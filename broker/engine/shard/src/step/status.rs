@@ -1,0 +1,231 @@
+//! What a shard reports about a queue.
+
+use serde::{Deserialize, Serialize};
+use warren_queue::Reason;
+use warren_queue_messages::ConsumerKey;
+use warren_replication::counters::EngineCounters;
+use warren_replication::replica::Replica;
+use warren_replication::types::{Damage, Lag, NodeId, QueueId};
+
+/// A queue as one shard sees it, for status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueStatus {
+    /// The queue.
+    pub queue: QueueId,
+    /// Whether this process leads it.
+    pub leading: bool,
+    /// `running`, or why it is not: a word and a sentence.
+    pub state: (&'static str, String),
+    /// Ready messages on the leader; live messages elsewhere.
+    pub ready: u64,
+    /// Delivered and unacknowledged.
+    pub unacked: u64,
+    /// Bytes of all messages. The size of a long backlog from before this process led is estimated.
+    pub bytes: u64,
+    /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
+    pub deferred: u64,
+    /// Consumers on all nodes.
+    pub consumers: u32,
+    /// Consumers are waiting and no message is ready (leader only).
+    pub wanting: bool,
+    /// Leader only: the exclusive or the single active consumer.
+    pub sole_consumer: Option<Box<SoleConsumer>>,
+    /// Leader only: the property `timestamp` of the next message, once that has been read.
+    pub head_timestamp: Option<u64>,
+    /// Leader only: the other sites that share the queue.
+    pub sites: Vec<SiteStatus>,
+    /// Last index, durable index and commit index here.
+    pub log: (u64, u64, u64),
+    /// The last entry that the checkpoint covers and the log no longer holds.
+    pub checkpoint: u64,
+    /// The part of the copy here that cannot be read (§5.4).
+    pub damage: Option<Damage>,
+    /// Leader only: the mirrors that are neither in sync nor trailing.
+    pub lagging: Vec<Lagging>,
+    /// Leader only: how far each trailing mirror is behind what is confirmed (§4.2).
+    pub lags: Vec<(NodeId, Lag)>,
+    /// Leader only: the queue's counters.
+    pub totals: Totals,
+    /// The part of `totals` that earlier leaders counted.
+    pub inherited: Totals,
+}
+
+/// The only consumer of a queue that gets messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SoleConsumer {
+    /// Which one it is.
+    pub key: ConsumerKey,
+    /// Its tag.
+    pub tag: String,
+    /// Whether it has asked for that. Otherwise it is the single active consumer.
+    pub is_exclusive: bool,
+}
+
+/// Messages of a queue, counted by its leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Totals {
+    /// Accepted from publishers.
+    pub published: u64,
+    /// Delivered to consumers or fetched by `basic.get`.
+    pub delivered: u64,
+    /// Removed for any reason.
+    pub settled: u64,
+    /// Delivered to consumers with `no-ack`.
+    pub delivered_no_ack: u64,
+    /// Fetched by `basic.get`.
+    pub got: u64,
+    /// Calls of `basic.get` that found the queue empty.
+    pub got_nothing: u64,
+    /// Delivered with the redelivered flag.
+    pub redelivered: u64,
+    /// Acknowledged by clients.
+    pub acked: u64,
+    /// Dropped without reaching another queue, in the order of [`Discard::ALL`].
+    pub discarded: [u64; Discard::ALL.len()],
+}
+
+impl Totals {
+    /// The counters that the replication core does not keep itself. Their order is part of storage format 3.
+    pub(crate) fn to_log(self) -> EngineCounters {
+        let [expired, max_length, delivery_limit, rejected, unroutable, cycle, _duplicate] = self.discarded;
+        let Self { delivered, acked, delivered_no_ack, got, got_nothing, redelivered, .. } = self;
+        [
+            delivered,
+            acked,
+            delivered_no_ack,
+            redelivered,
+            got,
+            got_nothing,
+            rejected,
+            expired,
+            max_length,
+            delivery_limit,
+            unroutable,
+            cycle,
+            0,
+            0,
+            0,
+            0,
+        ]
+    }
+
+    /// The inverse of [`Self::to_log`].
+    pub(crate) fn from_log(counters: &EngineCounters) -> Self {
+        let [
+            delivered,
+            acked,
+            delivered_no_ack,
+            redelivered,
+            got,
+            got_nothing,
+            rejected,
+            expired,
+            max_length,
+            delivery_limit,
+            unroutable,
+            cycle,
+            ..,
+        ] = *counters;
+        let discarded = [expired, max_length, delivery_limit, rejected, unroutable, cycle, 0];
+        Self { published: 0, delivered, settled: 0, delivered_no_ack, got, got_nothing, redelivered, acked, discarded }
+    }
+
+    /// All counters of a queue that this replica leads.
+    pub(crate) fn of(replica: &Replica) -> Self {
+        let Some((counters, _)) = replica.counters() else { return Self::default() };
+        let mut totals =
+            Self { published: counters.published, settled: replica.settled(), ..Self::from_log(&counters.engine) };
+        totals.discard(Discard::Duplicate, counters.duplicates);
+        totals
+    }
+
+    pub(crate) fn discard(&mut self, why: Discard, messages: u64) {
+        self.discarded[why as usize] += messages;
+    }
+}
+
+/// Why the broker dropped a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Discard {
+    /// Its time to live, or a stream's maximum age, was over.
+    Expired,
+    /// The queue or stream exceeded a length limit.
+    MaxLength,
+    /// It was returned more often than the delivery limit allows.
+    DeliveryLimit,
+    /// A client rejected it without requeue.
+    Rejected,
+    /// It was a dead letter or a delayed message, and had no route.
+    Unroutable,
+    /// It was a dead letter whose only routes formed a cycle without a rejection.
+    Cycle,
+    /// Its deduplication key was known.
+    Duplicate,
+}
+
+impl Discard {
+    /// All reasons, in the order of declaration.
+    pub const ALL: [Self; 7] = [
+        Self::Expired,
+        Self::MaxLength,
+        Self::DeliveryLimit,
+        Self::Rejected,
+        Self::Unroutable,
+        Self::Cycle,
+        Self::Duplicate,
+    ];
+
+    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is
+    /// not dead.
+    #[must_use]
+    pub fn of(reason: Reason) -> Option<Self> {
+        match reason {
+            Reason::Expired => Some(Self::Expired),
+            Reason::MaxLength => Some(Self::MaxLength),
+            Reason::DeliveryLimit => Some(Self::DeliveryLimit),
+            Reason::Rejected => Some(Self::Rejected),
+            Reason::Due | Reason::Acknowledged | Reason::Purged | Reason::Waiting => None,
+        }
+    }
+
+    /// The name in metrics and in the HTTP API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Rejected => "rejected",
+            Self::Unroutable => "unroutable",
+            Self::Cycle => "cycle",
+            Self::Duplicate => "duplicate",
+        }
+    }
+}
+
+/// A mirror that is not in sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lagging {
+    /// The mirror's node.
+    pub node: NodeId,
+    /// What its leader is doing about it: a word and a sentence.
+    pub state: (&'static str, String),
+    /// The last entry that it is known to have on disk; compare [`QueueStatus::log`].
+    pub durable: u64,
+}
+
+impl Lagging {
+    /// The word in `state` for a copy that waits for an operator (§5.3).
+    pub const WAITS: &'static str = "unsynchronised";
+}
+
+/// Another site that shares a queue (§4.9).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteStatus {
+    /// Its name.
+    pub site: String,
+    /// Messages reserved for it.
+    pub reserved: u64,
+    /// Whether a link of the site is attached.
+    pub linked: bool,
+}

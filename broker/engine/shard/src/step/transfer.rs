@@ -1,0 +1,81 @@
+//! The contract between a shard and its node's mover.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use warren_message::Message;
+use warren_queue::Reason;
+use warren_replication::types::{Epoch, Offset, QueueId};
+
+/// A message that moves from its queue to an exchange, because it is dead or because its delay is
+/// over, or that leaves it otherwise and whose publisher wants to hear of that (`x-notify`). It
+/// stays in the queue, unavailable to consumers, until [`super::Input::Transferred`]. If it is only
+/// reported as [`Reason::Waiting`], nothing else happens to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// Its offset in the queue.
+    pub offset: Offset,
+    /// Why it moves.
+    pub reason: Reason,
+    /// How often it was delivered and returned.
+    pub count: u32,
+    /// The message.
+    pub message: Message,
+    /// No message below this offset is left in the queue. Set if all nodes can read envelopes, so that the
+    /// mover can give the message an origin by which targets recognize a repeated transfer.
+    pub floor: Option<Offset>,
+    /// Set if the transfer was deferred before.
+    pub resumption: Option<Box<Resumption>>,
+}
+
+/// Why a transfer cannot be completed now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// This target queue is full or unavailable.
+    Queue(QueueId),
+    /// The message has no route, or is too large for a target queue even when that is empty.
+    NoRoute,
+}
+
+/// How far a deferred transfer has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The message itself has arrived, and only the notice for its publisher is left.
+    pub is_notice: bool,
+    /// The queues that have confirmed the message or have it in their backlog.
+    pub routed: Arc<[QueueId]>,
+}
+
+/// A transfer that the mover hands back to its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deferral {
+    /// The message.
+    pub offset: Offset,
+    /// At least one. The transfer is retried separately for each.
+    pub obstacles: Vec<Obstacle>,
+    /// Returned in the [`Resumption`].
+    pub progress: Progress,
+}
+
+/// Where the mover resumes a deferred transfer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// The obstacle that this attempt is for.
+    pub obstacle: Obstacle,
+    /// As in the [`Deferral`].
+    pub progress: Progress,
+    /// Whether the transfer has no other obstacle left.
+    pub is_last: bool,
+}
+
+/// What a leader tells the node's mover, which publishes such messages to their exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transfers {
+    /// Move these messages. Their number and size are bounded by `Settings`; they are in queue
+    /// order for each reason.
+    Move(Epoch, Vec<Transfer>),
+    /// The backlog for this target queue is cleared, so new messages may be published to it again.
+    Unblocked(QueueId),
+    /// This process no longer leads the queue, so forget its transfers.
+    Over,
+}

@@ -1,0 +1,253 @@
+//! The parts of the shard's contract that AMQP 0-9-1 does not use: other message formats, batches, offsets in
+//! confirms, credit, named producers and stored positions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use warren_message::{Annotations, Envelope, Format, Message, Origin, Producer, RemoteQueue, Sender};
+use warren_queue::{Kind, Rules};
+use warren_queue_messages::{ConsumerSpec, Flow, NamedAnswer, NamedRequest, ReadFrom, Reading};
+use warren_replication::message::SettleReason;
+use warren_replication::types::{Confirm, Offset, Session};
+use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
+
+use super::node::{CHANNEL, ME, Node, QUEUE, elected, key};
+
+const QUEUE_AND_STREAM: [Kind; 2] = [Kind::Queue, Kind::Stream { max_age: None }];
+
+struct Client {
+    node: Node,
+    rules: Arc<Rules>,
+    epoch: u64,
+    sessions: u32,
+}
+
+impl Client {
+    fn new(kind: Kind) -> Self {
+        let rules = Arc::new(Rules { kind, format_3: true, ..Rules::default() });
+        let mut client = Self { node: Node::new(), rules, epoch: 1, sessions: 0 };
+        client.fail_over();
+        client
+    }
+
+    /// Starts a new epoch, whose leader has only the log and the claims.
+    fn fail_over(&mut self) -> Vec<ToChannel> {
+        self.epoch += 1;
+        let Input::Queue(info) = elected(self.epoch) else { panic!("no assignment") };
+        let info = QueueInfo { rules: Arc::clone(&self.rules), auto_delete: false, ..info };
+        [self.node.turn([Input::Queue(info)]), self.node.sync()].concat()
+    }
+
+    fn request(&mut self, request: Local) -> Vec<ToChannel> {
+        [self.node.say([request]), self.node.sync()].concat()
+    }
+
+    /// A publish in a new session, as after a reconnect.
+    fn publishing(&mut self, envelopes: &[Envelope]) -> Local {
+        self.sessions += 1;
+        let mut next = 1;
+        let messages = envelopes.iter().map(|envelope| {
+            let message = Message { envelope: envelope.encode(), body: "body".into(), ..Message::default() };
+            next += message.span();
+            (next - message.span(), message)
+        });
+        Local::Publish { session: Session::new(ME, 9, 1, self.sessions), messages: messages.collect() }
+    }
+
+    /// Publishes one message, and returns its offset as confirmed, or `Err` if it is refused.
+    fn publish(&mut self, envelope: Envelope) -> Result<Option<u64>, ()> {
+        let publish = self.publishing(&[envelope]);
+        let answers = self.request(publish).into_iter().find_map(|event| match event {
+            ToChannel::Confirmed(_, confirms) => Some(Ok(confirms[0].offset.map(|offset| offset.0))),
+            ToChannel::Refused(..) => Some(Err(())),
+            _ => None,
+        });
+        answers.expect("an answer")
+    }
+
+    fn consume(&mut self, from: u64, credit: Option<u32>) -> Vec<ToChannel> {
+        let reading = Reading { from: ReadFrom::Offset(Offset(from)), unacked: 0, filter: None };
+        let spec = ConsumerSpec {
+            key: key(1),
+            tag: Bytes::new(),
+            prefetch: 0,
+            no_ack: false,
+            exclusive: false,
+            priority: 0,
+            reading: (self.rules.kind != Kind::Queue).then_some(reading),
+            site: None,
+            standing: Default::default(),
+            share: None,
+            flow: credit.map(|credit| Flow { credit, ..Flow::default() }),
+        };
+        self.request(Local::Consume { spec, cancel_on_failover: false })
+    }
+
+    fn flow(&mut self, credit: u32, drain: bool) -> Vec<ToChannel> {
+        self.request(Local::Flow { consumer: key(1), credit, drain })
+    }
+
+    fn ask(&mut self, named: NamedRequest) -> NamedAnswer {
+        let (connection, channel) = CHANNEL;
+        let early = self.node.say([Local::Named { connection, channel, request: 7, named }]);
+        match (&early[..], &self.node.sync()[..]) {
+            ([], [ToChannel::Named { request: 7, answer }]) => *answer,
+            ([ToChannel::Named { request: 7, answer: NamedAnswer::Refused }], []) => NamedAnswer::Refused,
+            other => panic!("an answer must wait for its commit: {other:?}"),
+        }
+    }
+}
+
+fn delivered(events: &[ToChannel]) -> Vec<(Offset, Message)> {
+    let messages = events.iter().flat_map(|event| match event {
+        ToChannel::Deliver { offset, message, .. } => vec![(*offset, message.clone())],
+        ToChannel::Read { messages, .. } => messages.clone(),
+        _ => Vec::new(),
+    });
+    messages.collect()
+}
+
+fn offsets(events: &[ToChannel]) -> Vec<u64> {
+    delivered(events).into_iter().map(|(offset, _)| offset.0).collect()
+}
+
+fn sent_by(sender: Sender) -> Envelope {
+    Envelope { annotations: Annotations { sender, ..Annotations::default() }, ..Envelope::default() }
+}
+
+fn produced(epoch: u64, sequence: u64) -> Envelope {
+    sent_by(Sender { producer: Some(Producer { name: "p".into(), epoch, sequence, allows_gaps: false }), origin: None })
+}
+
+fn batch(messages: u32) -> Envelope {
+    Envelope { format: Format(9), batch: Some(messages), ..Envelope::default() }
+}
+
+#[test]
+fn a_message_of_another_format_arrives_unchanged_and_its_envelope_applies() {
+    let mut client = Client::new(Kind::Queue);
+    let message = |ttl| Message {
+        envelope: Envelope { format: Format(9), ttl, ..Envelope::default() }.encode(),
+        ..Message::bare("x".into(), vec![b'k'; 65_535].into(), vec![0xff; 7].into(), "body".into())
+    };
+    let messages = vec![(1, message(Some(50))), (2, message(None))];
+    client.request(Local::Publish { session: Session::new(ME, 9, 1, 0), messages });
+    client.fail_over();
+    client.node.wait(200_000);
+    assert_eq!(delivered(&client.consume(0, None)), [(Offset(1), message(None))]);
+}
+
+#[test]
+fn entries_have_the_layout_of_earlier_releases_until_all_nodes_read_format_3() {
+    let layout = |node: &Node| node.log.last().unwrap()[4];
+    let mut node = Node::new();
+    node.publish(&[b"a"]);
+    assert_eq!(layout(&node), 2);
+    assert_eq!(node.shard.replica(QUEUE).unwrap().queue_state().notes(), None);
+    let mut client = Client { node, ..Client::new(Kind::Queue) };
+    client.fail_over();
+    assert_eq!(client.publish(Envelope::default()), Ok(Some(1)));
+    assert_eq!(layout(&client.node), 4);
+    assert_eq!(offsets(&client.consume(0, None)), [0, 1]);
+}
+
+#[test]
+fn a_batch_occupies_its_offsets_in_a_stream_and_is_read_whole() {
+    let mut client = Client::new(Kind::Stream { max_age: None });
+    let publish = client.publishing(&[batch(10), Envelope::default(), batch(5)]);
+    let confirm = Confirm { first: 1, last: 16, offset: Some(Offset(0)) };
+    assert_eq!(client.request(publish), [ToChannel::Confirmed(QUEUE, vec![confirm])]);
+    assert_eq!(client.publish(batch(2)), Ok(Some(16)));
+    assert_eq!((client.node.status().ready, client.node.status().totals.published), (18, 18));
+    client.fail_over();
+    assert_eq!(offsets(&client.consume(13, None)), [11, 16]);
+    assert_eq!(Client::new(Kind::Queue).publish(batch(2)), Err(()));
+}
+
+#[test]
+fn credit_limits_deliveries_across_acknowledgements_and_failovers() {
+    for kind in QUEUE_AND_STREAM {
+        let mut client = Client::new(kind);
+        assert_eq!(offsets(&client.consume(0, Some(3))), []);
+        let publish = client.publishing(&vec![Envelope::default(); 2]);
+        assert_eq!(offsets(&client.request(publish)), [0, 1]);
+        let ack = match kind {
+            Kind::Queue => Local::Settle(vec![Offset(0), Offset(1)], SettleReason::Acked),
+            _ => Local::Acknowledged(key(1), 2),
+        };
+        client.request(ack);
+        client.fail_over();
+        let publish = client.publishing(&vec![Envelope::default(); 6]);
+        assert_eq!(offsets(&client.request(publish)), [2], "{kind:?}: one credit was left");
+        assert_eq!(offsets(&client.flow(2, false)), [3, 4]);
+        assert_eq!(offsets(&client.fail_over()), []);
+    }
+}
+
+#[test]
+fn a_drain_delivers_what_is_there_and_ends_the_credit() {
+    for kind in QUEUE_AND_STREAM {
+        let mut client = Client::new(kind);
+        let publish = client.publishing(&vec![Envelope::default(); 3]);
+        client.request(publish);
+        client.consume(0, Some(0));
+        for (credit, expected) in [(1, &[0][..]), (10, &[1, 2]), (10, &[])] {
+            let events = client.flow(credit, true);
+            assert_eq!((&offsets(&events)[..], events.last()), (expected, Some(&ToChannel::Drained { consumer: 1 })));
+        }
+        let publish = client.publishing(&[Envelope::default()]);
+        assert_eq!(offsets(&[client.request(publish), client.fail_over()].concat()), [], "{kind:?}");
+    }
+}
+
+#[test]
+fn a_named_producer_outlives_its_session_and_its_leader() {
+    for kind in QUEUE_AND_STREAM {
+        let mut client = Client::new(kind);
+        assert_eq!(client.ask(NamedRequest::Producer("p".into())), NamedAnswer::Unknown);
+        assert_eq!(client.publish(Envelope::default()), Ok(Some(0)));
+        assert_eq!(client.publish(produced(1, 0)), Ok(Some(1)));
+        // The next leader inherits this one uncommitted, and its entry node repeats it.
+        let uncommitted = client.publishing(&[produced(1, 1)]);
+        client.node.say([uncommitted]);
+        let confirm = Confirm { first: 1, last: 1, offset: Some(Offset(2)) };
+        assert_eq!(client.fail_over(), [ToChannel::Confirmed(QUEUE, vec![confirm])]);
+        assert_eq!(client.publish(produced(1, 1)), Ok(Some(2)), "a repeat gets its original offset");
+        assert_eq!(client.publish(produced(1, 3)), Err(()), "a gap");
+        assert_eq!(client.publish(produced(2, 0)), Ok(Some(3)));
+        client.fail_over();
+        assert_eq!(client.publish(produced(1, 2)), Err(()), "a fenced epoch");
+        assert_eq!(
+            client.ask(NamedRequest::Producer("p".into())),
+            NamedAnswer::Producer { epoch: 2, last_sequence: 0 }
+        );
+        assert_eq!((client.node.status().ready, client.node.status().totals.published), (4, 4));
+    }
+}
+
+#[test]
+fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
+    for kind in QUEUE_AND_STREAM {
+        let mut client = Client::new(kind);
+        let store = |offset| NamedRequest::StorePosition("group".into(), offset);
+        assert_eq!(client.ask(store(Some(Offset(41)))), NamedAnswer::Stored);
+        client.fail_over();
+        assert_eq!(client.ask(NamedRequest::Position("group".into())), NamedAnswer::Position(Offset(41)));
+        assert_eq!(client.ask(store(None)), NamedAnswer::Stored);
+        assert_eq!(client.ask(NamedRequest::Position("group".into())), NamedAnswer::Unknown);
+        let long = NamedRequest::StorePosition(vec![b'n'; 513].into(), Some(Offset(1)));
+        assert_eq!(client.ask(long), NamedAnswer::Refused);
+        assert_eq!(client.publish(Envelope::default()), Ok(Some(0)));
+    }
+}
+
+/// This is how the mover repeats a dead letter after a failover of its source.
+#[test]
+fn a_message_with_a_known_origin_is_neither_stored_nor_counted() {
+    let mut client = Client::new(Kind::Queue);
+    let origin = |sequence| Some(Origin { queue: RemoteQueue::session(5), sequence, floor: 1 });
+    let moved = |sequence| sent_by(Sender { origin: origin(sequence), producer: None });
+    assert_eq!([9, 4, 9].map(|sequence| client.publish(moved(sequence))), [Ok(Some(0)), Ok(Some(1)), Ok(None)]);
+    assert_eq!(client.node.status().totals.published, 2);
+    assert!(delivered(&client.consume(0, None)).iter().all(|(_, it)| it.envelope == Envelope::default().encode()));
+}

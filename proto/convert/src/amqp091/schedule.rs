@@ -1,0 +1,63 @@
+//! Schedule commands: publishes to a delayed-message exchange that cancel or move the delayed messages with
+//! the same `message-id`.
+
+use warren_amqp::Properties;
+use warren_message::ScheduleCommand;
+
+use super::delay;
+
+/// The header that makes a publish a command: `cancel`, or `move` with a new `x-delay`.
+pub const HEADER: &str = "x-scheduled";
+
+/// The command in these properties, if any.
+///
+/// # Errors
+/// A description of what the command lacks.
+pub fn read(properties: &Properties) -> Result<Option<ScheduleCommand>, &'static str> {
+    let Some(headers) = properties.headers() else { return Ok(None) };
+    let Some(value) = headers.get(HEADER) else { return Ok(None) };
+    let command = match value.as_str() {
+        Some("cancel") => ScheduleCommand::Cancel,
+        Some("move") => ScheduleCommand::Move(delay::read(&headers).ok_or("'move' needs an x-delay from 1 on")?),
+        // Applications may use this header for their own purposes.
+        _ => return Ok(None),
+    };
+    properties.message_id().filter(|id| !id.is_empty()).ok_or("it needs a message-id")?;
+    Ok(Some(command))
+}
+
+/// Whether these properties may hold a command. It is cheap enough to call for every message.
+#[must_use]
+pub fn is_likely(properties: &[u8]) -> bool {
+    warren_amqp::has_header(properties, HEADER)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use bytes::Bytes;
+    use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+
+    use super::*;
+
+    fn properties(id: Option<&'static str>, headers: &[(&'static str, Value)]) -> Properties {
+        let headers = headers.iter().map(|(name, value)| (Bytes::from_static(name.as_bytes()), value.clone()));
+        let headers = Some(headers.collect::<FieldTable>());
+        let properties = PropertiesBuilder { message_id: id.map(Bytes::from), headers, ..Default::default() }.encode();
+        Properties::parse(&properties).unwrap()
+    }
+
+    #[test]
+    fn a_command_needs_an_id_and_a_move_needs_a_delay() {
+        let command = |word: &'static str| (HEADER, Value::from(word));
+        let delay = || ("x-delay", Value::from(7));
+        assert_eq!(read(&properties(Some("a"), &[command("cancel")])), Ok(Some(ScheduleCommand::Cancel)));
+        assert_eq!(read(&properties(Some("a"), &[command("move"), delay()])), Ok(Some(ScheduleCommand::Move(7))));
+        assert_eq!(read(&properties(Some("a"), &[delay()])), Ok(None));
+        assert_eq!(read(&properties(None, &[command("tomorrow")])), Ok(None), "an application's own header");
+        assert!(read(&properties(Some("a"), &[command("move")])).unwrap_err().contains("x-delay"));
+        for id in [None, Some("")] {
+            assert!(read(&properties(id, &[command("cancel")])).unwrap_err().contains("message-id"));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Envelopes for [bare](Message::bare) messages.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::envelope::{EncodedEnvelope, Envelope};
+use crate::message::Message;
+use crate::origin::Origin;
+
+/// The functions that read the properties of bare messages. They are passed to the engine, which therefore
+/// depends on no wire codec.
+#[derive(Clone, Copy, Debug)]
+pub struct BareFormat {
+    /// Derives the envelope from the properties.
+    pub envelope: fn(&Bytes) -> Envelope,
+    /// Removes a publisher's sequence number from the properties. The rest is written to the buffer.
+    pub take_sequence: fn(&mut Bytes, &mut BytesMut) -> Option<Origin>,
+    /// Removes the position in another site's queue from the properties.
+    pub take_position: fn(&mut Bytes) -> Option<Origin>,
+}
+
+impl BareFormat {
+    /// The envelope of any message.
+    #[must_use]
+    pub fn envelope_of(&self, message: &Message) -> Envelope {
+        message.envelope.decode().unwrap_or_else(|| (self.envelope)(&message.properties))
+    }
+
+    /// Gives each bare message its envelope, and moves its origin there. Only the node's own links and
+    /// restores may state a position in another queue (`has_positions`).
+    pub fn seal(&self, messages: &mut [(u64, Message)], has_positions: bool) {
+        let (mut scratch, mut has_sealed) = (BytesMut::new(), false);
+        // Publishers tend to repeat their properties.
+        let mut last: Option<(Bytes, EncodedEnvelope)> = None;
+        for (_, message) in messages.iter_mut().filter(|(_, message)| message.envelope.is_missing()) {
+            if let Some((_, envelope)) = last.as_ref().filter(|(properties, _)| *properties == message.properties) {
+                message.envelope = envelope.clone();
+                continue;
+            }
+            if std::mem::replace(&mut has_sealed, true) && scratch.capacity() < SCRATCH / 8 {
+                scratch.reserve(SCRATCH);
+            }
+            let origin = match has_positions {
+                true => (self.take_position)(&mut message.properties),
+                false => (self.take_sequence)(&mut message.properties, &mut scratch),
+            };
+            let mut envelope = (self.envelope)(&message.properties);
+            envelope.annotations.sender.origin = origin;
+            message.envelope = envelope.encode_into(&mut scratch);
+            // With an origin, the properties no longer say everything that the envelope does.
+            last = origin.is_none().then(|| (message.properties.clone(), message.envelope.clone()));
+        }
+    }
+}
+
+/// The bytes that the envelopes of several messages share in one allocation.
+const SCRATCH: usize = 2_048;

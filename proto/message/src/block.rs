@@ -1,0 +1,195 @@
+//! Blocks: the encoding of consecutive messages in storage format 3.
+//!
+//! ```text
+//! per message:
+//!   repeats                   u8: 1 = the previous route, 2 = the previous envelope and properties
+//!   exchange, routing key     unless repeated
+//!   envelope, properties      unless repeated
+//!   body
+//! ```
+//!
+//! Each part is preceded by its length as a varint. A block has no header, and its first message repeats
+//! nothing. Concatenated blocks are therefore a block, so a leader can append one without reading it.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::envelope::{self, EncodedEnvelope};
+use crate::{Malformed, Message, varint};
+
+const SAME_ROUTE: u8 = 1;
+const SAME_HEADER: u8 = 2;
+
+/// An upper bound for the size of a message in a block, in bytes.
+#[must_use]
+pub fn max_size(message: &Message) -> usize {
+    message.weight() + message.envelope.as_bytes().len() + 16
+}
+
+/// Appends these messages to `out` as one block.
+pub fn write<'a>(messages: impl IntoIterator<Item = &'a Message>, out: &mut BytesMut) {
+    let mut last: Option<&Message> = None;
+    for message in messages {
+        let Message { exchange, routing_key, envelope, properties, body } = message;
+        let same_route = last.is_some_and(|last| last.routing_key == routing_key && last.exchange == exchange);
+        let same_header = last.is_some_and(|last| last.properties == properties && last.envelope == *envelope);
+        out.put_u8((u8::from(same_route) * SAME_ROUTE) | (u8::from(same_header) * SAME_HEADER));
+        if !same_route {
+            varint::put_bytes(out, exchange);
+            varint::put_bytes(out, routing_key);
+        }
+        if !same_header {
+            varint::put_bytes(out, envelope.as_bytes());
+            varint::put_bytes(out, properties);
+        }
+        varint::put_bytes(out, body);
+        last = Some(message);
+    }
+}
+
+/// A message in an encoded buffer.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(missing_docs, reason = "named as in Message")]
+pub struct Row<'a> {
+    pub exchange: &'a [u8],
+    pub routing_key: &'a [u8],
+    pub envelope: &'a [u8],
+    pub properties: &'a [u8],
+    pub body: &'a [u8],
+}
+
+impl Row<'_> {
+    /// See [`Message::weight`].
+    #[inline]
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.exchange.len() + self.routing_key.len() + self.properties.len() + self.body.len()
+    }
+
+    /// See [`Message::span`].
+    #[inline]
+    #[must_use]
+    pub fn span(&self) -> u32 {
+        envelope::span(self.envelope)
+    }
+
+    /// The message, as slices of the buffer.
+    ///
+    /// # Panics
+    /// If the row was read from another buffer.
+    #[inline]
+    #[must_use]
+    pub fn message(&self, buffer: &Bytes) -> Message {
+        Message {
+            exchange: buffer.slice_ref(self.exchange),
+            routing_key: buffer.slice_ref(self.routing_key),
+            envelope: EncodedEnvelope::from_slice_of(buffer, self.envelope),
+            properties: buffer.slice_ref(self.properties),
+            body: buffer.slice_ref(self.body),
+        }
+    }
+}
+
+/// Iterates over the messages of a block, and ends after the first error.
+#[derive(Debug)]
+pub struct Rows<'a> {
+    rest: &'a [u8],
+    last: Option<Row<'a>>,
+}
+
+impl<'a> Rows<'a> {
+    /// Starts at the block's first message.
+    #[must_use]
+    pub fn new(block: &'a [u8]) -> Self {
+        Self { rest: block, last: None }
+    }
+
+    #[inline]
+    fn read(&mut self, repeats: u8) -> Result<Row<'a>, Malformed> {
+        let mut row = match self.last {
+            _ if repeats > SAME_ROUTE | SAME_HEADER => return Err(Malformed("unknown flags of a message")),
+            None if repeats != 0 => return Err(Malformed("the first message repeats another")),
+            last => last.unwrap_or_default(),
+        };
+        if repeats & SAME_ROUTE == 0 {
+            row.exchange = varint::take_bytes(&mut self.rest)?;
+            row.routing_key = varint::take_bytes(&mut self.rest)?;
+        }
+        if repeats & SAME_HEADER == 0 {
+            row.envelope = varint::take_bytes(&mut self.rest)?;
+            row.properties = varint::take_bytes(&mut self.rest)?;
+        }
+        row.body = varint::take_bytes(&mut self.rest)?;
+        Ok(*self.last.insert(row))
+    }
+}
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = Result<Row<'a>, Malformed>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let repeats = *self.rest.split_off_first()?;
+        Some(self.read(repeats).inspect_err(|_| self.rest = &[]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::envelope::tests::{bytes, envelope};
+
+    fn messages() -> impl Strategy<Value = Vec<Message>> {
+        let envelope = prop_oneof![Just(EncodedEnvelope::default()), envelope().prop_map(|it| it.encode())];
+        let key = prop_oneof![Just(Bytes::new()), Just(Bytes::from(vec![b'k'; 65_535]))];
+        let message = (bytes(2), key, envelope, bytes(2), bytes(200));
+        let message = message.prop_map(|(exchange, routing_key, envelope, properties, body)| Message {
+            exchange,
+            routing_key,
+            envelope,
+            properties,
+            body,
+        });
+        vec(message, 0..6)
+    }
+
+    fn read(block: &Bytes) -> Result<Vec<Message>, Malformed> {
+        Rows::new(block).map(|row| Ok(row?.message(block))).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn concatenated_blocks_are_a_block(first in messages(), second in messages()) {
+            let mut out = BytesMut::new();
+            write(&first, &mut out);
+            write(&second, &mut out);
+            let all = [first, second].concat();
+            prop_assert!(out.len() <= all.iter().map(max_size).sum());
+            prop_assert_eq!(read(&out.freeze()), Ok(all));
+        }
+
+        #[test]
+        fn a_truncated_block_is_an_error_or_a_prefix(messages in messages(), cut in 1usize..300) {
+            let mut out = BytesMut::new();
+            write(&messages, &mut out);
+            out.truncate(out.len().saturating_sub(cut));
+            if let Ok(read) = read(&out.freeze()) {
+                prop_assert!(messages.starts_with(&read) && (read.len() < messages.len() || read.is_empty()));
+            }
+        }
+    }
+
+    /// These bytes are part of storage format 3.
+    #[test]
+    fn a_repeated_route_and_header_are_stored_once() {
+        let message = |body: &'static str| Message::bare("x".into(), "k".into(), "p".into(), body.into());
+        let mut out = BytesMut::new();
+        write(&[message("a"), message("b")], &mut out);
+        assert_eq!(out[..], *b"\0\x01x\x01k\0\x01p\x01a\x03\x01b");
+        assert!(read(&out.freeze().slice(10..)).is_err());
+    }
+}

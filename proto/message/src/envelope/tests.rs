@@ -1,0 +1,75 @@
+use proptest::collection::vec;
+use proptest::option::of;
+use proptest::prelude::*;
+
+use super::*;
+
+pub(crate) fn bytes(max: usize) -> impl Strategy<Value = Bytes> {
+    vec(any::<u8>(), 0..max).prop_map(Bytes::from)
+}
+
+prop_compose! {
+    fn sender()(origin in of(any::<[u64; 5]>()), producer in of((bytes(9), any::<(u64, u64, bool)>()))) -> Sender {
+        Sender {
+            origin: origin.map(|[cluster, name, queue, sequence, floor]| {
+                Origin { queue: RemoteQueue { cluster, name, queue }, sequence, floor }
+            }),
+            producer: producer.map(|(name, (epoch, sequence, allows_gaps))| Producer { name, epoch, sequence, allows_gaps }),
+        }
+    }
+}
+
+prop_compose! {
+    pub(crate) fn envelope()(
+        (format, priority, ttl, timestamp) in any::<(u8, u8, Option<u64>, Option<u64>)>(),
+        (delay, schedule, deduplication_ttl, notify) in any::<(Option<u32>, Option<u32>, Option<u64>, Option<Option<u64>>)>(),
+        (id, group, deduplication_value, filter_value) in (of(bytes(200)), of(bytes(9)), of(bytes(9)), of(bytes(9))),
+        batch in of(1..=Envelope::MAX_BATCH),
+        sender in sender(),
+    ) -> Envelope {
+        let (schedule, notify) = (schedule.map(ScheduleCommand::from_code), notify.map(|check_after| Notify { check_after }));
+        let annotations = Annotations { delay, schedule, deduplication_value, deduplication_ttl, notify, filter_value, sender };
+        Envelope { format: Format(format), batch, ttl, priority, id, group, timestamp, annotations }
+    }
+}
+
+proptest! {
+    #[test]
+    fn an_envelope_round_trips_with_and_without_its_sender(mut envelope in envelope()) {
+        let mut encoded = envelope.encode();
+        prop_assert_eq!(encoded.decode(), Some(envelope.clone()));
+        prop_assert_eq!((encoded.format(), encoded.span()), (envelope.format, envelope.batch.unwrap_or(1)));
+        let sender = std::mem::take(&mut envelope.annotations.sender);
+        prop_assert_eq!(encoded.take_sender().unwrap_or_default(), sender);
+        prop_assert_eq!(encoded, envelope.encode());
+    }
+
+    #[test]
+    fn arbitrary_bytes_decode_to_an_envelope_that_round_trips(garbage in bytes(40)) {
+        let encoded = EncodedEnvelope::from_bytes(garbage);
+        prop_assert!((1..=Envelope::MAX_BATCH).contains(&encoded.span()));
+        let decoded = encoded.decode();
+        prop_assert_eq!(decoded.is_none(), encoded.is_missing());
+        prop_assert_eq!(decoded.as_ref().and_then(|envelope| envelope.encode().decode()), decoded);
+    }
+}
+
+/// These bytes are part of storage format 3.
+#[test]
+fn the_encoding_is_stable_and_unknown_fields_are_skipped() {
+    let envelope = Envelope { format: Format(7), ttl: Some(300), id: Some("id".into()), ..Envelope::default() };
+    assert_eq!(envelope.encode().as_bytes(), [7, 1, 2, 2, 0xac, 2, 4, 2, b'i', b'd']);
+    let later = EncodedEnvelope::from_bytes(Bytes::from_static(&[7, 1, 2, 2, 0xac, 2, 99, 1, 0, 4, 2, b'i', b'd']));
+    assert_eq!(later.decode(), Some(envelope));
+    assert_eq!(Envelope::default().encode().as_bytes(), [0, 0]);
+}
+
+#[test]
+fn only_envelopes_that_every_leader_must_read_are_special() {
+    let is_special = |envelope: Envelope| envelope.encode().is_special();
+    let notify = Annotations { notify: Some(Notify { check_after: None }), ..Annotations::default() };
+    assert!(is_special(Envelope { ttl: Some(0), ..Envelope::default() }));
+    assert!(is_special(Envelope { priority: 5, ..Envelope::default() }));
+    assert!(is_special(Envelope { annotations: notify, ..Envelope::default() }));
+    assert!(!is_special(Envelope { priority: 4, id: Some("id".into()), ..Envelope::default() }));
+}

@@ -1,0 +1,22 @@
+//! The protocol-neutral message that the engine replicates, stores and delivers.
+//!
+//! A [`Message`] consists of the bytes that its publisher sent, which the engine never reads, and an
+//! [`Envelope`] with everything that the engine acts on. The envelope names the [`Format`] of the bytes, so
+//! a consumer of the same protocol receives them unchanged. `warren-convert` translates between formats.
+
+mod bare;
+pub mod block;
+mod envelope;
+mod message;
+mod origin;
+mod varint;
+
+pub use bare::BareFormat;
+pub use envelope::{Annotations, EncodedEnvelope, Envelope, Format, Notify, ScheduleCommand, Sender};
+pub use message::Message;
+pub use origin::{Origin, Producer, RemoteQueue};
+
+/// The bytes end too early, or contain an impossible value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed: {0}")]
+pub struct Malformed(pub &'static str);

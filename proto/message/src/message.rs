@@ -1,0 +1,56 @@
+//! A published message.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::envelope::{EncodedEnvelope, Format};
+
+/// A published message, or a batch of messages that is stored as its publisher sent it. The fields are
+/// slices of the buffer that it was read into, or of its log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Message {
+    /// The exchange that it was published to, in UTF-8.
+    pub exchange: Bytes,
+    /// The routing key or topic.
+    pub routing_key: Bytes,
+    /// What the engine acts on. Missing in a [bare](Self::bare) message.
+    pub envelope: EncodedEnvelope,
+    /// The metadata as the publisher's protocol encodes it. Opaque to the engine.
+    pub properties: Bytes,
+    /// The payload. Opaque to the engine.
+    pub body: Bytes,
+}
+
+impl Message {
+    /// An AMQP 0-9-1 message without an envelope, as storage formats 1 and 2 and their releases have it. A
+    /// shard derives the envelope from the properties ([`crate::BareFormat`]).
+    #[inline]
+    #[must_use]
+    pub fn bare(exchange: Bytes, routing_key: Bytes, properties: Bytes, body: Bytes) -> Self {
+        Self { exchange, routing_key, envelope: EncodedEnvelope::default(), properties, body }
+    }
+
+    /// The number of bytes that the message counts for in budgets, limits and statistics. The envelope is
+    /// left out, so that the result does not depend on the storage format.
+    #[inline]
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        self.exchange.len() + self.routing_key.len() + self.properties.len() + self.body.len()
+    }
+
+    /// The number of offsets and sequence numbers that it occupies: 1, or the size of a batch.
+    #[inline]
+    #[must_use]
+    pub fn span(&self) -> u64 {
+        self.envelope.span().into()
+    }
+
+    /// Whether it can be stored as a bare message without loss.
+    #[inline]
+    #[must_use]
+    pub fn fits_bare(&self) -> bool {
+        self.envelope.format() == Format::AMQP_091
+            && self.span() == 1
+            && self.exchange.len().max(self.routing_key.len()) <= usize::from(u8::MAX)
+    }
+}

@@ -1,0 +1,40 @@
+//! The leader's part of the queue's counters (§6.10).
+
+use super::Leader;
+use crate::counters::{Counters, EngineCounters};
+use crate::mutation::{self, Mutation};
+use crate::notes::{Note, Notes};
+use crate::record::Record;
+use crate::replica_state::ReplicaState;
+
+/// The offsets of messages in the log that are not known to be settled.
+fn unsettled(state: &ReplicaState) -> u64 {
+    let pending = state.log.all_pending().map(|pending| u64::from(pending.entry.messages));
+    state.queue_state.live().len() + pending.sum::<u64>()
+}
+
+/// The last counters in the log, committed or not. Without any, counting starts now.
+pub(super) fn inherited(state: &ReplicaState) -> Counters {
+    let records = state.log.all_pending().flat_map(|pending| &pending.entry.records);
+    let pending =
+        records.filter_map(|record| if let Record::Note(Note::Counters(it)) = record { Some(**it) } else { None });
+    let noted = pending.last().or_else(|| state.queue_state.notes().and_then(Notes::counters));
+    let noted = noted.filter(|_| !mutation::on(Mutation::ForgetCounters));
+    noted.unwrap_or_else(|| Counters { stored: unsettled(state), ..Counters::default() })
+}
+
+impl Leader {
+    /// The current counters, and the last ones in the log.
+    pub(crate) fn counters(&self) -> (&Counters, &Counters) {
+        (&self.counters, &self.noted)
+    }
+
+    pub(crate) fn count(&mut self, engine: EngineCounters) {
+        self.counters.engine = engine;
+    }
+
+    /// The number of messages whose settle is committed.
+    pub(crate) fn settled(&self, state: &ReplicaState) -> u64 {
+        self.counters.stored.saturating_sub(unsettled(state))
+    }
+}
