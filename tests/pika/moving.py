@@ -101,13 +101,16 @@ def chain_of_the_dead(cluster: Cluster, messages: int) -> None:
     took = time.monotonic() - killed
     rejects.end()
     last.end()
-    doubled = sum(len(times) - 1 for times in last.came.values())
+    doubled = [text for text, times in last.came.items() if len(times) > 1]
+    assert not doubled, f"{len(doubled)} dead letters arrived twice"
+    eventually("the new leader continues the counters",
+               lambda: two.get("/api/queues/%2F/first").get("message_stats", {}).get("publish") == messages)
     for text, times in last.came.items():
         _, properties = times[0]
         deaths = [(death["queue"], death["reason"], death["count"]) for death in properties.headers["x-death"]]
         assert deaths == [("second", "expired", 1), ("first", "rejected", 1)], f"{text}: {deaths}"
         assert properties.headers["x-first-death-queue"] == "first"
-    print(f"dead letters: {messages} went through two queues, none lost, {doubled} twice; "
+    print(f"dead letters: {messages} went through two queues, none lost, none twice; "
           f"the last {took:.1f} s after the leader was killed")
     cluster.run(one)
     eventually("first in sync again", in_sync(two, "first", 3))

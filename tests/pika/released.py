@@ -3,7 +3,7 @@ behind, and, where its program is at hand, a cluster that is upgraded node by no
 
     released.py                          # opens released/*.tar.xz
     released.py --upgrade OLD_PROGRAM    # nodes of both serve together
-    released.py --write OLD_PROGRAM      # makes released/VERSION.tar.xz, and VERSION.json with its answers
+    released.py --write OLD_PROGRAM NAME # makes released/NAME.tar.xz; for 0.1.0 also NAME.json with its answers
 """
 
 import argparse
@@ -27,6 +27,8 @@ FOLDERS = HERE / "released"
 POLICY = HERE.parents[1] / "deploy" / "policy.toml"
 SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
+# The only release with an HTTP dialect of its own.
+FIRST_RELEASE = "0.1.0"
 # What the earlier program asks of upgraded nodes.
 OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list", "policy explain plain", "vhost add more",
                 "vhost list", "user add bob secret", "user list", "permissions set bob .* .* .*",
@@ -124,8 +126,9 @@ def open_again(folders: pathlib.Path) -> None:
         with cluster:
             cluster.up()
             look(cluster, came_due=True)
-            answers_as_before(cluster, folders.with_suffix("").with_suffix(".json"))
-    print(f"{folders.name}: all that was kept is there, and scripts get the same answers")
+            if folders.name == f"{FIRST_RELEASE}.tar.xz":
+                answers_as_before(cluster, FOLDERS / f"{FIRST_RELEASE}.json")
+    print(f"{folders.name}: all messages and definitions are there")
 
 
 def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
@@ -143,12 +146,12 @@ def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
     assert dialect.ask(node, "GET", "users", login="reader:p") == ["401", "not_authorised"]
 
 
-def write(program: str) -> None:
+def write(program: str, version: str) -> None:
     """Has the program of a release fill a cluster, and keeps its folders."""
-    version = subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout.split()[1]
-    with released(program) as cluster:
-        fill(cluster, delay=0)
-        (FOLDERS / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
+    if version == FIRST_RELEASE:
+        with released(program) as cluster:
+            fill(cluster, delay=0)
+            (FOLDERS / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
     with released(program) as cluster:
         # It comes due while nobody runs.
         fill(cluster, delay=5_000)
@@ -261,11 +264,11 @@ def upgrade(program: str) -> None:
 def main() -> None:
     """Runs what is asked for."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--write", metavar="PROGRAM")
+    parser.add_argument("--write", nargs=2, metavar=("PROGRAM", "NAME"))
     parser.add_argument("--upgrade", metavar="PROGRAM")
     given = parser.parse_args()
     if given.write:
-        write(given.write)
+        write(*given.write)
     elif given.upgrade:
         upgrade(given.upgrade)
     # The ports that the folders name are free in a network of one's own.
