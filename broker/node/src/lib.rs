@@ -136,7 +136,15 @@ impl NodeError {
 ///
 /// # Errors
 /// If it cannot start, or cannot continue.
-pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+pub fn run(config: Config, log: LogLines, stop: Boxed<()>) -> Boxed<Result<(), NodeError>> {
+    // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks in this crate,
+    // which is fully optimized.
+    Box::pin(serve(config, log, stop))
+}
+
+type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;
+
+async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(), NodeError> {
     // Listeners come first, so that a wrong address is reported before anything else happens.
     let trust = settings::trust(&config)?;
     let peer = bind("peer.listen", config.peer.listen).await?;
@@ -155,7 +163,6 @@ pub async fn run(config: Config, log: LogLines, stop: impl Future<Output = ()>) 
     let http = TcpListener::from_std(http)?;
     let listeners = settings::listeners(&config, &http, metrics.as_ref(), amqp_listeners.first())?;
 
-    tokio::pin!(stop);
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
         opened = data_directory::open(&config, shares.store, &waits) => opened?,

@@ -59,7 +59,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let pid_file = config.node.pid_file.clone().map(PidFile::write).transpose()?;
     let ended = runtime.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;
-        match warren_node::run(config, log, stop).await {
+        match warren_node::run(config, log, Box::pin(stop)).await {
             Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
                 tokio::time::sleep(BREATH).await;
