@@ -110,23 +110,31 @@ fn revived(message: &Message, home: Option<FirstDeath>) -> Message {
     )
 }
 
-/// Finds the queue for a message, and how the message goes there.
-///
-/// # Errors
-/// Why it stays.
-fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueId, Message), String> {
+/// Why a message stays in its queue.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("the queue in which it died is not known")]
+    NoHome,
+    #[error("queue '{0}' does not exist")]
+    NoQueue(String),
+    #[error("it is already in queue '{0}'")]
+    AlreadyThere(String),
+}
+
+/// Finds the queue for a message, and the message to publish there.
+fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueId, Message), Obstacle> {
     let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
     let home = headers.as_ref().and_then(first_death::read);
     let name = match (&redrive.to, &home) {
         (Some(to), _) => to,
         (None, Some(home)) => &home.queue,
-        (None, None) => return Err("the queue in which it died is not known".to_owned()),
+        (None, None) => return Err(Obstacle::NoHome),
     };
     let Ok((queue, _)) = catalog.queue_named(&redrive.access.vhost, name) else {
-        return Err(format!("queue '{name}' does not exist"));
+        return Err(Obstacle::NoQueue(name.to_string()));
     };
     if queue == redrive.from {
-        return Err(format!("it is already in queue '{name}'"));
+        return Err(Obstacle::AlreadyThere(name.to_string()));
     }
     Ok((queue, revived(message, home)))
 }
@@ -163,7 +171,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
         {
             let catalog = broker.catalog();
             for got in &got {
-                match plan(&catalog, redrive, &got.message) {
+                match plan(&catalog, redrive, &got.message).map_err(|obstacle| obstacle.to_string()) {
                     Ok((queue, message)) => {
                         offsets.push((got.offset, queue));
                         publishes.push((vec![queue], message));

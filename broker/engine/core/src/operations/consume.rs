@@ -154,11 +154,12 @@ impl Operations<'_> {
             return Err(unfit(PRIORITY, "stream"));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        let from = asked.map_or(Ok(ReadFrom::Next), |asked| read_from(asked, now)).map_err(|said| {
-            OperationError::PreconditionFailed(format!(
-                "invalid arg '{OFFSET}' for {resource}: {{invalid_stream_offset_arg,{said}}}"
-            ))
-        })?;
+        let from =
+            asked.map_or(Ok(ReadFrom::Next), |asked| read_from(asked, now)).map_err(|InvalidOffset(value)| {
+                OperationError::PreconditionFailed(format!(
+                    "invalid arg '{OFFSET}' for {resource}: {{invalid_stream_offset_arg,{value}}}"
+                ))
+            })?;
         Ok(Some(Reading { from, unacked: 0, filter: filter(consuming.arguments) }))
     }
 }
@@ -180,8 +181,12 @@ fn filter(arguments: &Arguments) -> Option<Box<StreamFilter>> {
     Some(Box::new(StreamFilter { values, match_unfiltered }))
 }
 
-/// Parses `x-stream-offset`. The error is the invalid value as RabbitMQ prints it.
-fn read_from(asked: &Value, now: u64) -> Result<ReadFrom, String> {
+/// An invalid `x-stream-offset`, as RabbitMQ prints it.
+#[derive(Debug, PartialEq, Eq)]
+struct InvalidOffset(String);
+
+/// Parses `x-stream-offset`.
+fn read_from(asked: &Value, now: u64) -> Result<ReadFrom, InvalidOffset> {
     match asked {
         Value::Text(_) => match asked.as_str() {
             Some("first") => Ok(ReadFrom::First),
@@ -190,14 +195,14 @@ fn read_from(asked: &Value, now: u64) -> Result<ReadFrom, String> {
             text => {
                 let age = text.and_then(measure::age);
                 age.map(|age| ReadFrom::Time(now.saturating_sub(age)))
-                    .ok_or_else(|| format!("{{longstr,<<\"{asked}\">>}}"))
+                    .ok_or_else(|| InvalidOffset(format!("{{longstr,<<\"{asked}\">>}}")))
             }
         },
         Value::Timestamp(seconds) => Ok(ReadFrom::Time(seconds.saturating_mul(1_000))),
         other => match other.as_integer() {
             // A negative offset means the first message.
             Some(offset) => Ok(ReadFrom::Offset(Offset(u64::try_from(offset).unwrap_or(0)))),
-            None => Err(format!("{{{},{asked}}}", other.kind())),
+            None => Err(InvalidOffset(format!("{{{},{asked}}}", other.kind()))),
         },
     }
 }
@@ -221,8 +226,8 @@ mod tests {
         ] {
             assert_eq!(read_from(&asked, now), Ok(from));
         }
-        assert_eq!(read_from(&Value::text("5"), now), Err("{longstr,<<\"5\">>}".to_owned()));
-        assert_eq!(read_from(&Value::Bool(true), now), Err("{bool,true}".to_owned()));
-        assert_eq!(read_from(&Value::Void, now).map_err(|said| said.starts_with("{void,")), Err(true));
+        assert_eq!(read_from(&Value::text("5"), now), Err(InvalidOffset("{longstr,<<\"5\">>}".to_owned())));
+        assert_eq!(read_from(&Value::Bool(true), now), Err(InvalidOffset("{bool,true}".to_owned())));
+        assert_eq!(read_from(&Value::Void, now).map_err(|InvalidOffset(value)| value.starts_with("{void,")), Err(true));
     }
 }
