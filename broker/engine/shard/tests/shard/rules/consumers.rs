@@ -1,0 +1,89 @@
+//! Expiry of the queue, the single active consumer, and shares of a prefetch.
+
+use super::*;
+
+#[test]
+fn a_queue_that_nobody_uses_expires() {
+    let mut node = Node::new(Rules { expires: Some(1_000), ..Rules::default() });
+    node.pass(900);
+    node.ready();
+    node.pass(900);
+    assert_eq!(node.requests, [], "it was asked for meanwhile");
+    node.pass(200);
+    assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_)]), "{:?}", node.requests);
+}
+
+/// The queue never expires while it has consumers.
+#[test]
+fn a_queue_expires_that_long_after_its_last_consumer() {
+    let mut node = Node::new(Rules { expires: Some(1_000), ..Rules::default() });
+    let key = node.consume();
+    node.pass(60_000);
+    node.say(Local::Cancel(key));
+    node.pass(900);
+    assert_eq!(node.requests, []);
+    node.pass(200);
+    assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_)]), "{:?}", node.requests);
+}
+
+#[test]
+fn only_one_consumer_is_active_and_the_next_takes_over() {
+    let mut node = Node::new(Rules { single_active: true, ..Rules::default() });
+    let specs = [node.consume(), node.consume()];
+    let to = |node: &mut Node| -> Vec<u64> {
+        let heard = node.publish("m", &plain());
+        heard
+            .iter()
+            .filter_map(|e| if let ToChannel::Deliver { consumer, .. } = e { Some(*consumer) } else { None })
+            .collect()
+    };
+    assert_eq!(to(&mut node), [specs[0].number]);
+    assert_eq!(to(&mut node), [specs[0].number]);
+    node.elect();
+    assert_eq!(to(&mut node), [specs[0].number], "whoever has messages stays the one");
+    node.say(Local::Cancel(specs[0]));
+    assert_eq!(to(&mut node), [specs[1].number]);
+}
+
+/// The numbers of the consumers that get a new message, which they acknowledge.
+fn served(node: &mut Node) -> Vec<u64> {
+    let heard = node.publish("m", &plain());
+    let acknowledge = |event| {
+        let ToChannel::Deliver { consumer, offset, .. } = event else { return None };
+        node.say(Local::Settle(vec![offset], SettleReason::Acked));
+        Some(consumer)
+    };
+    heard.into_iter().filter_map(acknowledge).collect()
+}
+
+#[test]
+fn an_idle_active_consumer_stays_active_under_every_new_leader() {
+    let mut node = Node::new(Rules { single_active: true, ..Rules::default() });
+    let (first, second, preferred) = (node.consume(), node.consume(), node.consume_with(|spec| spec.priority = 5));
+    for next in [first, preferred, second] {
+        node.elect();
+        node.pass(3_000);
+        node.elect();
+        assert_eq!(served(&mut node), [next.number]);
+        node.say(Local::Cancel(next));
+    }
+}
+
+#[test]
+fn a_consumer_gets_no_more_than_its_share_and_its_channel_learns_of_the_backlog() {
+    let mut node = Node::new(Rules::default());
+    let share = |limit| Some(Share { limit, is_contended: true });
+    let key = node.consume_with(|spec| spec.share = share(0));
+    let demand = |limit, has_backlog| ToChannel::Demand { consumer: key.number, limit, has_backlog };
+    assert!(node.publish("a", &plain()).contains(&demand(0, true)));
+    assert_eq!(node.publish("b", &plain()).len(), 1, "only the confirm");
+    let heard = node.say(Local::Share(key, share(1)));
+    assert!(matches!(&heard[..], [ToChannel::Deliver { .. }, last] if *last == demand(1, true)), "{heard:?}");
+    node.elect();
+    assert_eq!(node.heard.last(), Some(&demand(1, true)));
+    assert_eq!(node.ready(), 1);
+    assert_eq!(node.say(Local::Share(key, share(5))).last(), Some(&demand(5, false)));
+    node.say(Local::Share(key, None));
+    node.publish_all(&["c"; 9]);
+    assert_eq!(node.ready(), 0);
+}

@@ -1,0 +1,300 @@
+//! Priorities, expiry, dead letters, length limits and delays.
+
+use super::*;
+
+#[test]
+fn higher_priorities_come_first_and_returns_go_back_to_their_place() {
+    let mut node = Node::new(Rules { max_priority: 5, ..Rules::default() });
+    for (body, level) in [("a0", 0), ("b3", 3), ("c9", 9), ("d5", 5), ("e3", 3)] {
+        node.publish(body, &priority(level));
+    }
+    node.publish("f", &plain());
+    let (offset, body) = node.get().unwrap();
+    assert_eq!(body, "c9", "above the highest is the highest, and it came before");
+    node.say(Local::Return(vec![offset]));
+    node.elect();
+    for body in ["c9", "d5", "b3", "e3", "a0", "f", "-"] {
+        assert_eq!(node.body(), body);
+    }
+}
+
+#[test]
+fn messages_expire_wherever_they_are_and_by_the_shorter_time() {
+    let mut node = Node::new(Rules { message_ttl: Some(1_000), ..Rules::default() });
+    node.publish("queue's", &plain());
+    node.publish("own", &expiring("200"));
+    node.publish("longer", &expiring("9000"));
+    node.pass(300);
+    assert_eq!((node.ready(), node.live()), (2, 2));
+    node.elect();
+    assert_eq!(node.ready(), 2, "their age is the same whoever leads");
+    node.pass(800);
+    assert_eq!((node.ready(), node.live()), (0, 0));
+}
+
+/// §6.3: a mirror got compacted entries, without the bodies of settled messages, and then leads
+/// without the record that settled them. These messages stay settled, whatever the queue's rules
+/// need to know about messages.
+#[test]
+fn what_is_live_without_its_body_is_settled_by_the_next_leader() {
+    for rules in [Rules::default(), Rules { message_ttl: Some(3_600_000), ..Rules::default() }] {
+        let mut node = Node::dead_lettering(rules);
+        let long = "what nobody can have any more, for it is not there, and would be rather long";
+        node.publish_all(&["a", long, "b", long]);
+        for entry in &mut node.log {
+            let offsets = record::offsets(entry).unwrap();
+            let live = RangeSet::from_iter([0..1, 2..3]);
+            if offsets == (1..2) || offsets == (3..4) {
+                *entry = record::compact(entry, &live).unwrap().unwrap();
+            }
+        }
+        node.elect();
+        assert_eq!((node.body(), node.body(), node.body()), ("a".into(), "b".into(), "-".into()));
+        assert_eq!((node.ready(), node.live()), (0, 2));
+    }
+}
+
+#[test]
+fn an_expiration_counts_on_a_plain_queue_too() {
+    let mut node = Node::new(Rules::default());
+    node.publish_all(&["a", "b"]);
+    node.publish("own", &expiring("200"));
+    node.publish_all(&["c"]);
+    node.elect();
+    assert_eq!(node.ready(), 4);
+    node.pass(300);
+    assert_eq!(node.ready(), 3);
+    for body in ["a", "b", "c", "-"] {
+        assert_eq!(node.body(), body);
+    }
+}
+
+#[test]
+fn what_expires_while_it_is_held_does_so_as_it_comes_back() {
+    let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
+    node.publish_all(&["kept", "returned"]);
+    let (kept, returned) = (node.get().unwrap().0, node.get().unwrap().0);
+    node.pass(500);
+    assert_eq!(node.moved(), []);
+    node.say(Local::Settle(vec![kept], SettleReason::Acked));
+    node.say(Local::Return(vec![returned]));
+    assert_eq!(node.body(), "-");
+    node.pass(100);
+    assert_eq!(node.moved(), moves(Reason::Expired, &["returned"]));
+    assert_eq!(node.live(), 0);
+}
+
+#[test]
+fn what_lives_for_no_time_reaches_only_those_who_wait() {
+    let mut node = Node::new(Rules { message_ttl: Some(0), ..Rules::default() });
+    node.publish_all(&["nobody's"]);
+    assert_eq!(node.body(), "-");
+    let spec = ConsumerSpec {
+        key: node.key(),
+        tag: Bytes::new(),
+        prefetch: 1,
+        no_ack: false,
+        exclusive: false,
+        priority: 0,
+        reading: None,
+        site: None,
+        standing: Default::default(),
+        share: None,
+        flow: None,
+    };
+    node.say(Local::Consume { spec, cancel_on_failover: false });
+    let heard = node.publish("somebody's", &plain());
+    assert!(heard.iter().any(|event| matches!(event, ToChannel::Deliver { .. })), "{heard:?}");
+    node.publish_all(&["too many"]);
+    node.pass(100);
+    assert_eq!(node.live(), 1, "only what is held");
+}
+
+#[test]
+fn rejected_messages_move_on_and_are_settled_once_they_have_arrived() {
+    let mut node = Node::dead_lettering(Rules::default());
+    node.mover = false;
+    node.publish_all(&["a", "b"]);
+    let a = node.get().unwrap().0;
+    node.say(Local::Settle(vec![a], SettleReason::Rejected));
+    assert_eq!(node.moved(), moves(Reason::Rejected, &["a"]));
+    assert_eq!((node.ready(), node.live()), (1, 2), "it is gone for consumers, and kept until it has arrived");
+    // There is another leader, to which the client side repeats the rejection.
+    node.elect();
+    assert_eq!(node.moved(), moves(Reason::Rejected, &["a"]));
+    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
+    node.settle_down();
+    assert_eq!(node.live(), 2, "of an earlier epoch");
+    node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a])]);
+    node.settle_down();
+    assert_eq!((node.ready(), node.live()), (1, 1));
+}
+
+#[test]
+fn without_a_dead_letter_exchange_the_rejected_are_gone() {
+    let mut node = Node::new(Rules::default());
+    node.publish_all(&["a"]);
+    let a = node.get().unwrap().0;
+    node.say(Local::Settle(vec![a], SettleReason::Rejected));
+    assert_eq!((node.moved(), node.live()), (vec![], 0));
+}
+
+#[test]
+fn the_moving_are_bounded_and_all_arrive_in_order() {
+    let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
+    node.mover = false;
+    let bodies = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
+    node.publish_all(&bodies);
+    node.pass(200);
+    assert_eq!(node.moved.len(), 4, "as many as the settings say");
+    let first = node.moved.iter().map(|(_, offset, _)| *offset).collect();
+    node.mover = true;
+    node.turn([Input::Transferred(QUEUE, Epoch(1), first)]);
+    node.settle_down();
+    assert_eq!(node.moved(), moves(Reason::Expired, &bodies));
+    assert_eq!(node.live(), 0);
+}
+
+#[test]
+fn a_full_target_delays_only_its_own_messages_also_after_a_failover() {
+    let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
+    node.obstacle = Some(("blocked", Obstacle::Queue(QueueId(2))));
+    node.publish_all(&["blocked"; 20]);
+    node.publish_all(&["free"]);
+    node.pass(200);
+    assert_eq!((node.moved(), node.status().deferred), (moves(Reason::Expired, &["free"]), 20));
+    node.elect();
+    node.publish_all(&["later"]);
+    node.pass(20_000);
+    assert_eq!((node.moved(), node.status().deferred), (moves(Reason::Expired, &["later"]), 20));
+    node.obstacle = None;
+    node.pass(8_100);
+    assert!(node.moved.is_sorted_by_key(|(_, offset, _)| *offset));
+    assert_eq!((node.moved().len(), node.status().deferred, node.live()), (20, 0, 0));
+}
+
+#[test]
+fn kept_dead_letters_count_against_the_length_limits() {
+    let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None, at_least_once: true });
+    let rules = Rules { dead_letter, message_ttl: Some(10), overflow: Overflow::RejectPublish, ..Rules::default() };
+    for rules in [Rules { max_length: Some(2), ..rules.clone() }, Rules { max_bytes: Some(8), ..rules }] {
+        let mut node = Node::new(rules);
+        node.obstacle = Some(("lost", Obstacle::NoRoute));
+        node.publish_all(&["lost", "lost"]);
+        node.pass(1_000);
+        assert!(refused(&node.publish("more", &plain())));
+        node.obstacle = None;
+        node.pass(8_100);
+        assert_eq!(node.moved(), moves(Reason::Expired, &["lost", "lost"]));
+        assert!(!refused(&node.publish("more", &plain())));
+    }
+}
+
+#[test]
+fn discarded_messages_are_counted_by_reason() {
+    let deduplicate = Some(Deduplicate { window: 9_000, values: 9 });
+    let rules = Rules { max_length: Some(3), delivery_limit: Some(0), deduplicate, ..Rules::default() };
+    let die = |node: &mut Node| {
+        node.publish_all(&["too many", "too many", "rejected", "returned"]);
+        (0..4).for_each(|_| drop(node.publish("twin", &keyed("1"))));
+        let (rejected, returned) = (node.get().unwrap().0, node.get().unwrap().0);
+        node.say(Local::Settle(vec![rejected], SettleReason::Rejected));
+        node.say(Local::Return(vec![returned]));
+        node.publish("expired", &expiring("10"));
+        node.pass(100);
+        node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
+    };
+    let mut node = Node::new(rules.clone());
+    die(&mut node);
+    let dead = [(Discard::Expired, 1), (Discard::MaxLength, 2), (Discard::DeliveryLimit, 1), (Discard::Rejected, 1)];
+    assert_eq!(node.discarded(), [&dead[..], &[(Discard::Duplicate, 3)]].concat());
+    let mut node = Node::dead_lettering(rules);
+    die(&mut node);
+    node.turn([Input::Discarded(QUEUE, Discard::Cycle, 2)]);
+    assert_eq!(node.discarded(), [(Discard::Cycle, 2), (Discard::Duplicate, 3)]);
+}
+
+#[test]
+fn the_head_makes_room_by_number_and_by_bytes_of_bodies() {
+    let mut node = Node::dead_lettering(Rules { max_length: Some(2), ..Rules::default() });
+    node.publish_all(&["a", "b", "c", "d"]);
+    assert_eq!(node.moved(), moves(Reason::MaxLength, &["a", "b"]));
+    let mut node = Node::new(Rules { max_bytes: Some(10), ..Rules::default() });
+    node.publish_all(&["four", "four", "two!"]);
+    assert_eq!((node.ready(), node.live()), (2, 2));
+    node.elect();
+    node.publish_all(&["nine nine"]);
+    assert_eq!((node.ready(), node.body()), (1, "nine nine".to_owned()));
+}
+
+#[test]
+fn a_message_that_comes_back_too_often_is_dead() {
+    let mut node = Node::dead_lettering(Rules { delivery_limit: Some(2), counted: true, ..Rules::default() });
+    node.publish_all(&["poison"]);
+    for count in 0..3 {
+        let key = node.key();
+        let heard = node.say(Local::Get(key));
+        let [ToChannel::Got { count: said, found: Some((offset, ..)), .. }] = heard.as_slice() else {
+            panic!("{heard:?}")
+        };
+        assert_eq!(*said, Some(count));
+        let offset = *offset;
+        assert_eq!(node.moved(), []);
+        node.say(Local::Return(vec![offset]));
+    }
+    assert_eq!(node.moved(), moves(Reason::DeliveryLimit, &["poison"]));
+    assert_eq!((node.body(), node.live()), ("-".to_owned(), 0));
+}
+
+#[test]
+fn a_message_that_is_always_returned_lets_the_others_pass_and_stays() {
+    let mut node = Node::new(Rules { max_returns_in_place: Some(2), ..Rules::default() });
+    let get_and_return = |node: &mut Node, expected: &str| {
+        let (offset, body) = node.get().unwrap();
+        assert_eq!(body, expected);
+        node.say(Local::Return(vec![offset]));
+    };
+    node.publish_all(&["poison", "a", "b"]);
+    (0..3).for_each(|_| get_and_return(&mut node, "poison"));
+    node.publish_all(&["c"]);
+    assert_eq!((node.ready(), node.body(), node.body()), (4, "a".into(), "b".into()));
+    get_and_return(&mut node, "poison");
+    // A new leader knows the count, so the next return moves the message again.
+    node.elect();
+    get_and_return(&mut node, "poison");
+    assert_eq!(node.body(), "c");
+    get_and_return(&mut node, "poison");
+    let heard = node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
+    assert!(heard.iter().any(|event| matches!(event, ToChannel::Purged { messages: 1, .. })), "{heard:?}");
+    assert_eq!((node.ready(), node.body()), (0, "-".into()));
+}
+
+#[test]
+fn the_delayed_move_on_when_they_are_due() {
+    let mut node = Node::new(Rules { kind: Kind::Delayed, ..Rules::default() });
+    node.publish("later", &delayed(500));
+    node.publish("soon", &delayed(100));
+    node.publish("now", &plain());
+    node.pass(50);
+    assert_eq!(node.moved(), moves(Reason::Due, &["now"]));
+    node.pass(150);
+    assert_eq!(node.moved(), moves(Reason::Due, &["soon"]));
+    node.elect();
+    node.pass(100);
+    assert_eq!((node.moved(), node.live()), (vec![], 1));
+    node.pass(300);
+    assert_eq!((node.moved(), node.live()), (moves(Reason::Due, &["later"]), 0));
+}
+
+#[test]
+fn new_rules_hold_for_what_is_there() {
+    let mut node = Node::new(Rules::default());
+    node.publish_all(&["a", "b", "c"]);
+    node.rules.max_length = Some(1);
+    node.catalog();
+    assert_eq!(node.ready(), 1);
+    node.rules.message_ttl = Some(100);
+    node.catalog();
+    node.pass(200);
+    assert_eq!((node.ready(), node.live()), (0, 0));
+}
