@@ -8,12 +8,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tracing::info;
+use warren_broker::counters::ExchangeStats;
 use warren_broker::direct::Direct;
 use warren_broker::events::Events;
 use warren_broker::peer::{LinkEvents, LinkHandle};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
-use warren_broker::tally::ExchangeTallies;
 use warren_broker::{sites, standby};
 use warren_catalog::{Change, State};
 use warren_membership::{Membership, Observer};
@@ -32,7 +32,7 @@ pub(super) struct CatalogEvents {
     /// Notified whenever a client may have lost the right to be connected.
     users: watch::Sender<()>,
     events: Arc<Events>,
-    exchange_tallies: Arc<ExchangeTallies>,
+    exchange_stats: Arc<ExchangeStats>,
     /// Whether the shards have the rules of a standby site.
     passive: AtomicBool,
     /// The rules of the last queue. Most queues have the same, and share them.
@@ -45,7 +45,7 @@ impl CatalogEvents {
         shards: Shards,
         users: watch::Sender<()>,
         events: Arc<Events>,
-        exchange_tallies: Arc<ExchangeTallies>,
+        exchange_stats: Arc<ExchangeStats>,
     ) -> Self {
         let known = shards.recovered().iter().copied().collect();
         Self {
@@ -54,7 +54,7 @@ impl CatalogEvents {
             known: Mutex::new(known),
             users,
             events,
-            exchange_tallies,
+            exchange_stats,
             passive: AtomicBool::new(false),
             rules: Mutex::default(),
         }
@@ -95,7 +95,7 @@ impl CatalogEvents {
 impl Observer for CatalogEvents {
     fn reset(&self, state: &State) {
         self.routes.reset(state);
-        self.events.look(state);
+        self.events.update_subscriptions(state);
         self.users.send_replace(());
         // A queue id that the catalog has not assigned yet is unknown, not deleted (§5.6).
         let gone = |queue: &QueueId| *queue < state.next_queue() && state.queue(*queue).is_none();
@@ -113,12 +113,12 @@ impl Observer for CatalogEvents {
 
     fn applied(&self, state: &State, changes: &[Change]) {
         self.routes.applied(state, changes);
-        self.events.look(state);
+        self.events.update_subscriptions(state);
         for change in changes {
             match change {
                 Change::Queue(queue) => self.queue(state, *queue),
                 Change::QueueDeleted { queue, .. } => self.deleted(*queue),
-                Change::ExchangeDeleted { vhost, name } => self.exchange_tallies.remove(vhost, name),
+                Change::ExchangeDeleted { vhost, name } => self.exchange_stats.remove(vhost, name),
                 Change::Users | Change::Primaries => {
                     self.users.send_replace(());
                 }

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 use warren_backup::QueueStore;
 use warren_broker::backup::{self, Wanted};
+use warren_broker::counters::{Counters, ExchangeStats};
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
 use warren_broker::passwords::Passwords;
@@ -19,7 +20,6 @@ use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
-use warren_broker::tally::{ExchangeTallies, Tally};
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_clients::Registry;
 use warren_config::Config;
@@ -68,7 +68,7 @@ pub(super) struct Node {
     /// Where clients connect: protocols and addresses.
     pub(super) listeners: Vec<(&'static str, SocketAddr)>,
     /// Counts of the messages that this node's clients published to exchanges.
-    pub(super) exchange_tallies: Arc<ExchangeTallies>,
+    pub(super) exchange_stats: Arc<ExchangeStats>,
     /// When the node started.
     pub(super) since: Instant,
     /// Whether the node is starting, serving or stopping.
@@ -112,7 +112,7 @@ pub(super) fn propose(
     command: Command,
 ) -> impl Future<Output = Result<Outcome, ProposeError>> + Send + use<> {
     let (membership, events) = (membership.clone(), Arc::clone(events));
-    let changing = events.are_heard().then(|| Changing::new(by, &membership.state(), &command));
+    let changing = events.has_subscribers().then(|| Changing::new(by, &membership.state(), &command));
     async move {
         let Some(changing) = changing else { return membership.propose(command).await };
         let (outcome, changes) = membership.propose_and_tell(command).await?;
@@ -169,8 +169,8 @@ impl Broker for Node {
         Arc::clone(&self.routes) as Arc<dyn Routing>
     }
 
-    fn exchange_tallies(&self) -> Arc<ExchangeTallies> {
-        Arc::clone(&self.exchange_tallies)
+    fn exchange_stats(&self) -> Arc<ExchangeStats> {
+        Arc::clone(&self.exchange_stats)
     }
 
     fn passwords(&self) -> &Passwords {
@@ -273,13 +273,13 @@ impl Cluster for Node {
 
     fn stats(&self) -> NodeStats {
         let protocols = self.registry.counters();
-        let tally: Tally = protocols.values().copied().sum();
+        let counters: Counters = protocols.values().copied().sum();
         NodeStats {
             connections: self.registry.connections() as u64,
             max_connections: self.max_connections as u64,
             channels: self.registry.channels(),
-            consumers: tally.open_consumers(),
-            tally,
+            consumers: counters.open_consumers(),
+            counters,
             protocols,
             lease_left: self.membership.lease().borrow().micros_since(clock::now()),
             links_up: self.linked().len() as u64,

@@ -202,7 +202,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
         blocked: is_blocked,
         resources,
         listeners,
-        exchange_tallies: Arc::default(),
+        exchange_stats: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
         awaits_peers: false.into(),
@@ -232,7 +232,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
     tasks.until_failure(api.clone().serve(http, metrics, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
-    let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_tallies());
+    let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_stats());
     tokio::select! {
         joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => joined?,
         () = &mut stop => return Ok(()),

@@ -52,7 +52,7 @@ pub(super) async fn publish(mut log: LogLines, events: Arc<Events>, node: String
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = looks.tick() => log.is_open.store(events.is_log_heard(), Relaxed),
+            _ = looks.tick() => log.is_open.store(events.has_log_subscribers(), Relaxed),
             Some((level, line)) = log.lines.recv() => events.log(&node, level, line),
         }
     }

@@ -16,10 +16,10 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use warren_amqp::Properties;
+use warren_broker::counters::ExchangeStats;
 use warren_broker::direct::Direct;
 use warren_broker::passwords::Passwords;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
-use warren_broker::tally::ExchangeTallies;
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Addresses, Command, Destination, ExchangeKind, Outcome, Permissions, State};
 use warren_membership::Usage;
@@ -394,7 +394,7 @@ impl Broker for FakeBroker {
         Arc::new(FakeRouting { generation: Arc::clone(&self.generation), state: Arc::clone(&self.state) })
     }
 
-    fn exchange_tallies(&self) -> Arc<ExchangeTallies> {
+    fn exchange_stats(&self) -> Arc<ExchangeStats> {
         Arc::default()
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn login(
     user: &str,
     error: Option<&str>,
 ) {
-    broker.events().tell(|| {
+    broker.events().emit(|| {
         let key = if error.is_some() { "user.authentication.failure" } else { "user.authentication.success" };
         let mut fields: Fields = vec![
             ("name", text(user)),
@@ -80,7 +80,7 @@ impl ConnectionEvents<'_> {
     }
 
     pub(crate) fn connection_created(&self) {
-        self.broker.events().tell(|| {
+        self.broker.events().emit(|| {
             let info = self.info;
             let since = info.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
             let mut fields: Fields = vec![
@@ -110,7 +110,7 @@ impl ConnectionEvents<'_> {
     }
 
     pub(crate) fn connection_closed(&self) {
-        self.broker.events().tell(|| {
+        self.broker.events().emit(|| {
             let fields = [
                 ("name", text(&self.info.name)),
                 ("pid", self.pid(None)),
@@ -122,7 +122,7 @@ impl ConnectionEvents<'_> {
     }
 
     pub(crate) fn channel_created(&self, channel: u16) {
-        self.broker.events().tell(|| {
+        self.broker.events().emit(|| {
             let fields = [
                 ("pid", self.pid(Some(channel))),
                 ("name", Value::text(format!("{} ({channel})", self.info.name))),
@@ -137,11 +137,11 @@ impl ConnectionEvents<'_> {
 
     pub(crate) fn channel_closed(&self, channel: u16) {
         let event = || Event::new("channel.closed", [("pid", self.pid(Some(channel)))]).by(&self.info.user);
-        self.broker.events().tell(event);
+        self.broker.events().emit(event);
     }
 
     pub(crate) fn consumer_created(&self, channel: u16, queue: &str, consumer: impl FnOnce() -> ConsumerReport) {
-        self.broker.events().tell(|| {
+        self.broker.events().emit(|| {
             let consumer = consumer();
             let fields = [
                 ("consumer_tag", text(&consumer.tag)),
@@ -158,7 +158,7 @@ impl ConnectionEvents<'_> {
     }
 
     pub(crate) fn consumer_deleted(&self, channel: u16, queue: &str, tag: &str) {
-        self.broker.events().tell(|| {
+        self.broker.events().emit(|| {
             let fields = [
                 ("consumer_tag", text(tag)),
                 ("channel", self.pid(Some(channel))),

@@ -12,9 +12,9 @@ use rustc_hash::FxHashMap;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
+use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
 use warren_broker::ports::Broker;
-use warren_broker::tally::{Tallies, Tally};
 use warren_membership::Usage;
 
 use crate::error::LimitError;
@@ -31,7 +31,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub struct Registry {
     state: Mutex<State>,
-    counters: Mutex<BTreeMap<&'static str, Arc<Tallies>>>,
+    counters: Mutex<BTreeMap<&'static str, Arc<SharedCounters>>>,
 }
 
 #[derive(Debug, Default)]
@@ -68,13 +68,13 @@ impl Registry {
         self.counters_of(protocol);
     }
 
-    pub(crate) fn counters_of(&self, protocol: &Protocol) -> Arc<Tallies> {
+    pub(crate) fn counters_of(&self, protocol: &Protocol) -> Arc<SharedCounters> {
         Arc::clone(self.counters.lock().entry(protocol.metrics_label).or_default())
     }
 
     /// The counters since the node started, by [`Protocol::metrics_label`].
     #[must_use]
-    pub fn counters(&self) -> BTreeMap<&'static str, Tally> {
+    pub fn counters(&self) -> BTreeMap<&'static str, Counters> {
         self.counters.lock().iter().map(|(label, shared)| (*label, shared.sum())).collect()
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use warren_amqp::FieldTable;
-use warren_broker::tally::Tally;
+use warren_broker::counters::Counters;
 use warren_replication::types::QueueId;
 
 /// The names under which RabbitMQ's tools expect a protocol.
@@ -104,7 +104,7 @@ pub struct ChannelReport {
     /// Publishes and acknowledgements in the current transaction.
     pub uncommitted: (u64, u64),
     /// The channel's counters.
-    pub counters: Tally,
+    pub counters: Counters,
     /// The consumers, oldest first.
     pub consumers: Vec<ConsumerReport>,
 }

@@ -4,7 +4,7 @@
 //!
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
 //!   `local_channel.rs`: a channel for the broker's own transfers
-//! - `tally.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms
+//! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms
 //! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
 //!   `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
@@ -31,6 +31,7 @@ pub mod authorization;
 pub mod backup;
 pub mod batch;
 pub mod consumer_timeout;
+pub mod counters;
 pub mod delivery;
 pub mod descriptors;
 pub mod direct;
@@ -53,7 +54,6 @@ pub mod routing;
 pub mod shard;
 pub mod sites;
 pub mod standby;
-pub mod tally;
 mod throttle;
 pub mod traces;
 pub mod transfer;

@@ -14,10 +14,10 @@ use warren_oauth::Tokens;
 use warren_replication::types::{Process, QueueId};
 use warren_shard::step::{Local, ToChannel};
 
+use crate::counters::ExchangeStats;
 use crate::direct::Direct;
 use crate::events;
 use crate::passwords::Passwords;
-use crate::tally::ExchangeTallies;
 
 /// Events for the channels of one connection, in order; one item per turn of a shard. The queue has
 /// no bound of its own, but the channels limit what can arrive: publishes by their budget,
@@ -79,7 +79,7 @@ pub trait Broker: QueueAccess {
     fn routing(&self) -> Arc<dyn Routing>;
 
     /// Counts what this node's clients publish to exchanges.
-    fn exchange_tallies(&self) -> Arc<ExchangeTallies>;
+    fn exchange_stats(&self) -> Arc<ExchangeStats>;
 
     /// The password checker.
     fn passwords(&self) -> &Passwords;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use warren_broker::counters::Counters;
 use warren_broker::ports::Broker;
-use warren_broker::tally::Tally;
 use warren_catalog::State;
 use warren_http_client::model::{NodeRow, Resources};
 use warren_replication::types::NodeId;
@@ -78,9 +78,9 @@ pub struct NodeStats {
     /// Nodes to which a peer link is up.
     pub links_up: u64,
     /// Counters of client activity since the node started.
-    pub tally: Tally,
+    pub counters: Counters,
     /// The same counters for each protocol, by its label in metrics.
-    pub protocols: BTreeMap<&'static str, Tally>,
+    pub protocols: BTreeMap<&'static str, Counters>,
     /// Open channels.
     pub channels: u64,
     /// Consumers of clients that are connected to this node.

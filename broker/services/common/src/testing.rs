@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
+use warren_broker::counters::{Counters, ExchangeStats};
 use warren_broker::direct::Direct;
 use warren_broker::passwords::Passwords;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::ScheduledMessage;
-use warren_broker::tally::{ExchangeTallies, Tally};
 use warren_broker::traces::Noted;
 use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
@@ -33,7 +33,7 @@ pub struct FakeCluster {
     statuses: Mutex<Vec<QueueStatus>>,
     passwords: Passwords,
     direct: Direct,
-    exchange_tallies: Arc<ExchangeTallies>,
+    exchange_stats: Arc<ExchangeStats>,
     events: warren_broker::events::Events,
 }
 
@@ -79,7 +79,7 @@ impl FakeCluster {
             statuses: Mutex::default(),
             passwords: Passwords::default(),
             direct: Direct::new(NodeId(1)),
-            exchange_tallies: Arc::default(),
+            exchange_stats: Arc::default(),
             events: warren_broker::events::Events::new().0,
         };
         fake.agree(&Command::Register {
@@ -168,8 +168,8 @@ impl Broker for FakeCluster {
         Arc::new(Routes::default())
     }
 
-    fn exchange_tallies(&self) -> Arc<ExchangeTallies> {
-        Arc::clone(&self.exchange_tallies)
+    fn exchange_stats(&self) -> Arc<ExchangeStats> {
+        Arc::clone(&self.exchange_stats)
     }
 
     fn passwords(&self) -> &Passwords {
@@ -253,8 +253,8 @@ impl Cluster for FakeCluster {
             lease_left: self.lease_left.load(Ordering::Relaxed),
             links_up: 2,
             channels: 4,
-            tally: Tally { published: 7, ..Tally::default() },
-            protocols: [("amqp091", Tally { published: 7, ..Tally::default() })].into(),
+            counters: Counters { published: 7, ..Counters::default() },
+            protocols: [("amqp091", Counters { published: 7, ..Counters::default() })].into(),
             commits: CommitStats { commits: 5, total: 500_000, by_time, ..CommitStats::default() },
             resources: Resources { memory_used: 1, memory_limit: 2, disk_free: 3, disk_free_limit: 4 },
             policy_file: Some(true),

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use warren_broker::counters::Counters;
 use warren_broker::descriptors;
-use warren_broker::tally::Tally;
 use warren_service::NodeStats;
 use warren_shard::step::QueueStatus;
 
@@ -33,26 +33,26 @@ pub const COMMITS: [&str; 2] = ["io_sync_count", "io_sync_time"];
 
 /// Message counters, with RabbitMQ's names.
 #[must_use]
-pub fn message_counts(tally: &Tally) -> [(&'static str, u64); 12] {
+pub fn message_counts(counters: &Counters) -> [(&'static str, u64); 12] {
     [
-        ("publish", tally.published),
-        ("confirm", tally.confirmed),
-        ("return_unroutable", tally.returned),
-        ("drop_unroutable", tally.dropped),
-        ("deliver", tally.delivered.saturating_sub(tally.got + tally.delivered_no_ack)),
-        ("deliver_no_ack", tally.delivered_no_ack),
-        ("deliver_get", tally.delivered),
-        ("get", tally.got.saturating_sub(tally.got_no_ack)),
-        ("get_no_ack", tally.got_no_ack),
-        ("get_empty", tally.got_nothing),
-        ("redeliver", tally.redelivered),
-        ("ack", tally.acked),
+        ("publish", counters.published),
+        ("confirm", counters.confirmed),
+        ("return_unroutable", counters.returned),
+        ("drop_unroutable", counters.dropped),
+        ("deliver", counters.delivered.saturating_sub(counters.got + counters.delivered_no_ack)),
+        ("deliver_no_ack", counters.delivered_no_ack),
+        ("deliver_get", counters.delivered),
+        ("get", counters.got.saturating_sub(counters.got_no_ack)),
+        ("get_no_ack", counters.got_no_ack),
+        ("get_empty", counters.got_nothing),
+        ("redeliver", counters.redelivered),
+        ("ack", counters.acked),
     ]
 }
 
 /// The names of the message counters.
 pub fn messages() -> [&'static str; 12] {
-    message_counts(&Tally::default()).map(|(name, _)| name)
+    message_counts(&Counters::default()).map(|(name, _)| name)
 }
 
 fn names() -> impl Iterator<Item = &'static str> {
@@ -71,7 +71,7 @@ pub fn index_of(name: &str) -> usize {
 
 /// The present values, in the order of [`index_of`]. `statuses` are those of the queues on this node.
 pub fn measure(stats: &NodeStats, statuses: &[QueueStatus]) -> Vec<u64> {
-    let NodeStats { connections, channels, consumers, tally, commits, resources, .. } = stats;
+    let NodeStats { connections, channels, consumers, counters, commits, resources, .. } = stats;
     let led = || statuses.iter().filter(|status| status.leading);
     let gauges = [
         led().map(|status| status.ready).sum(),
@@ -83,15 +83,15 @@ pub fn measure(stats: &NodeStats, statuses: &[QueueStatus]) -> Vec<u64> {
         connections + channels + consumers,
     ];
     let churn = [
-        tally.connections,
-        tally.connections_closed,
-        tally.channels,
-        tally.channels_closed,
-        tally.queues_declared,
-        tally.queues_created,
-        tally.queues_deleted,
+        counters.connections,
+        counters.connections_closed,
+        counters.channels,
+        counters.channels_closed,
+        counters.queues_declared,
+        counters.queues_created,
+        counters.queues_deleted,
     ];
-    let messages = message_counts(tally).map(|(_, count)| count);
+    let messages = message_counts(counters).map(|(_, count)| count);
     [&gauges[..], &messages, &churn, &[commits.commits, commits.total]].concat()
 }
 
@@ -143,8 +143,8 @@ mod tests {
     fn every_value_has_its_name() {
         let led = QueueStatus { ready: 3, unacked: 4, ..status(QueueId(1)) };
         let copy = QueueStatus { leading: false, ..led.clone() };
-        let tally = Tally { acked: 5, connections: 6, queues_deleted: 7, ..Tally::default() };
-        let mut stats = NodeStats { connections: 8, tally, ..NodeStats::default() };
+        let counters = Counters { acked: 5, connections: 6, queues_deleted: 7, ..Counters::default() };
+        let mut stats = NodeStats { connections: 8, counters, ..NodeStats::default() };
         (stats.commits.commits, stats.commits.total) = (9, 10);
         let values = measure(&stats, &[led, copy]);
         assert_eq!(values.len(), names().count());

@@ -131,8 +131,8 @@ impl Sampler {
         let (at, read) = (now(), Instant::now());
         let values = node_metrics::measure(&cluster.stats(), &statuses);
         let exchanges = {
-            let (tallies, catalog) = (cluster.exchange_tallies(), cluster.catalog());
-            tallies.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
+            let (stats, catalog) = (cluster.exchange_stats(), cluster.catalog());
+            stats.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
         };
         self.observe(cluster, &statuses, read);
         self.compare(&values, exchanges, previous.map_or(0.0, |previous| read.duration_since(previous).as_secs_f64()));

@@ -29,8 +29,8 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 use rustc_hash::FxHashMap;
 use warren_amqp::ShortStr;
+use warren_broker::counters::Counters;
 use warren_broker::operations::Publisher;
-use warren_broker::tally::Tally;
 use warren_replication::types::{Offset, QueueId, Session};
 use warren_shard::step::ToChannel;
 
@@ -66,7 +66,7 @@ pub struct Channel {
     pending: Option<Pending>,
     queues: UsedQueues,
     timeouts: Timeouts,
-    counters: Tally,
+    counters: Counters,
 
     publisher: Publisher,
     confirms: ConfirmTracker,
@@ -181,7 +181,7 @@ impl Channel {
             pending: None,
             queues: UsedQueues::default(),
             timeouts: Timeouts::default(),
-            counters: Tally::default(),
+            counters: Counters::default(),
             publisher: Publisher::default(),
             confirms: ConfirmTracker::new(ctx.first_sequence),
             is_confirming: false,
@@ -304,7 +304,7 @@ impl Channel {
 
     /// Updates the counters of the channel and of the node.
     #[inline]
-    fn count(&mut self, ctx: &mut Context, update: impl Fn(&mut Tally)) {
+    fn count(&mut self, ctx: &mut Context, update: impl Fn(&mut Counters)) {
         update(&mut self.counters);
         update(&mut ctx.counters);
     }

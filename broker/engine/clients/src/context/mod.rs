@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use warren_broker::batch::Batch;
+use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::direct::{Address, Inbox};
 use warren_broker::history;
 use warren_broker::operations::{Access, OperationError, Operations, Routes};
 use warren_broker::ports::{Broker, ProposalError};
-use warren_broker::tally::{Tallies, Tally};
 use warren_catalog::{Command, Outcome, Owner};
 use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
@@ -47,8 +47,8 @@ pub struct Context {
     pub(crate) registration: Option<Registration>,
     process: Process,
     /// The counts since the last flush.
-    pub(crate) counters: Tally,
-    protocol_counters: Arc<Tallies>,
+    pub(crate) counters: Counters,
+    protocol_counters: Arc<SharedCounters>,
     /// The requests to queues since the last flush.
     pub(crate) batch: Batch,
     pub(crate) queue_events: mpsc::UnboundedReceiver<QueueEvents>,
@@ -108,11 +108,11 @@ impl Context {
         broker.register(info.id, sender);
         let mut context = Self {
             process: broker.process(),
-            counters: Tally::default(),
+            counters: Counters::default(),
             protocol_counters: clients.registry.counters_of(info.protocol),
             batch: Batch::default(),
             queue_events,
-            routes: Routes::new(broker.routing(), broker.exchange_tallies()),
+            routes: Routes::new(broker.routing(), broker.exchange_stats()),
             replies: Vec::new(),
             inbox: None,
             proposals: JoinSet::new(),
@@ -186,7 +186,7 @@ impl Context {
     /// Publishes the counters, and sends the collected requests to the queues and the direct replies to their nodes.
     pub(crate) fn flush(&mut self) {
         self.protocol_counters.take(&mut self.counters);
-        self.routes.tell();
+        self.routes.flush_counters();
         if !self.batch.is_empty() {
             self.clients.broker.submit(self.batch.take());
         }

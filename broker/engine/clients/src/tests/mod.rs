@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use warren_amqp::{PropertiesBuilder, ShortStr};
-use warren_broker::tally::Tally;
+use warren_broker::counters::Counters;
 use warren_catalog::{Command, DeclareQueue, Owner};
 use warren_fake_broker::{FakeBroker, PROCESS, TIMEOUT};
 use warren_message::Message;
@@ -66,7 +66,7 @@ impl Node {
         Client { connection, channel, outputs: Vec::new() }
     }
 
-    fn counters(&self, protocol: &Protocol) -> Tally {
+    fn counters(&self, protocol: &Protocol) -> Counters {
         self.clients.registry().counters()[protocol.metrics_label]
     }
 }

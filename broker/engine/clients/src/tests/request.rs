@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_broker::auth::Identity;
+use warren_broker::counters::Counters;
 use warren_broker::direct::Inbox;
 use warren_broker::operations::{Access, OperationError};
 use warren_broker::ports::Broker;
-use warren_broker::tally::Tally;
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Bind, Command, DestinationName, Owner};
 use warren_fake_broker::PROCESS;
@@ -88,7 +88,7 @@ async fn requests_and_connections_count_and_trace_messages_alike() {
     assert_eq!((counters.published, counters.routed, counters.returned, counters.nacked), (5, 4, 2, 1));
     assert_eq!(
         node.counters(&ONE),
-        Tally { connections: 1, connections_closed: 1, channels: 1, channels_closed: 1, ..counters }
+        Counters { connections: 1, connections_closed: 1, channels: 1, channels_closed: 1, ..counters }
     );
 }
 

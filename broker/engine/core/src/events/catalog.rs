@@ -37,11 +37,11 @@ impl Changing {
             return;
         }
         for event in self.said {
-            events.tell(|| event.by(&self.by));
+            events.emit(|| event.by(&self.by));
         }
         for change in changes {
             let by = if matches!(change, Change::Unbound(_)) && !self.unbinds { BROKER } else { &self.by };
-            told(catalog, change, changes).into_iter().for_each(|event| events.tell(|| event.by(by)));
+            events_of(catalog, change, changes).into_iter().for_each(|event| events.emit(|| event.by(by)));
         }
     }
 }
@@ -213,7 +213,7 @@ fn without_password(said: &str) -> Cow<'_, str> {
 }
 
 /// The events for one change. `among` are all changes of the command, which contain the names of deleted queues.
-fn told(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
+fn events_of(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
     match change {
         Change::Vhost(name) => {
             let exchanges = catalog.vhost(name).map(|vhost| vhost.exchanges.keys().cloned().collect::<Vec<_>>());

@@ -37,12 +37,12 @@ const VHOST: &str = "/";
 const EVENTS: &str = "amq.rabbitmq.event";
 const LOG: &str = "amq.rabbitmq.log";
 
-/// The most messages that may wait to be published.
-const WAITING: usize = 16_384;
-/// The most messages to publish together.
-const AT_ONCE: usize = 512;
+/// The maximum number of messages that may wait to be published.
+const CAPACITY: usize = 16_384;
+/// The maximum number of messages to publish together.
+const MAX_BATCH: usize = 512;
 /// How long the bound queues may take to confirm messages. Later messages wait for them.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Identifies a connection or channel where RabbitMQ gives the id of an Erlang process.
 #[must_use]
@@ -79,50 +79,50 @@ impl Event {
 #[derive(Debug)]
 pub struct Events {
     to: mpsc::Sender<Message>,
-    is_heard: AtomicBool,
-    is_log_heard: AtomicBool,
+    has_subscribers: AtomicBool,
+    has_log_subscribers: AtomicBool,
     lost: Arc<AtomicU64>,
 }
 
 /// The messages that wait for [`publish`].
 #[derive(Debug)]
-pub struct Told {
+pub struct EventQueue {
     waiting: mpsc::Receiver<Message>,
     lost: Arc<AtomicU64>,
 }
 
 impl Events {
-    /// Creates both ends. Events are ignored until [`Events::look`] finds a bound queue.
+    /// Creates both ends. Events are ignored until [`Events::update_subscriptions`] finds a bound queue.
     #[must_use]
-    pub fn new() -> (Self, Told) {
-        let (to, waiting) = mpsc::channel(WAITING);
+    pub fn new() -> (Self, EventQueue) {
+        let (to, waiting) = mpsc::channel(CAPACITY);
         let lost = Arc::<AtomicU64>::default();
-        let (is_heard, is_log_heard) = Default::default();
-        (Self { to, is_heard, is_log_heard, lost: Arc::clone(&lost) }, Told { waiting, lost })
+        let (has_subscribers, has_log_subscribers) = Default::default();
+        (Self { to, has_subscribers, has_log_subscribers, lost: Arc::clone(&lost) }, EventQueue { waiting, lost })
     }
 
     /// Checks whether queues are bound. Call it whenever the applied catalog has changed.
-    pub fn look(&self, state: &State) {
+    pub fn update_subscriptions(&self, state: &State) {
         let is_bound = |name| state.exchange(VHOST, name).is_ok_and(|exchange| !exchange.bindings.is_empty());
-        self.is_heard.store(is_bound(EVENTS), Relaxed);
-        self.is_log_heard.store(is_bound(LOG), Relaxed);
+        self.has_subscribers.store(is_bound(EVENTS), Relaxed);
+        self.has_log_subscribers.store(is_bound(LOG), Relaxed);
     }
 
     /// Whether a queue is bound to `amq.rabbitmq.event`.
     #[must_use]
-    pub fn are_heard(&self) -> bool {
-        self.is_heard.load(Relaxed)
+    pub fn has_subscribers(&self) -> bool {
+        self.has_subscribers.load(Relaxed)
     }
 
     /// Whether a queue is bound to `amq.rabbitmq.log`.
     #[must_use]
-    pub fn is_log_heard(&self) -> bool {
-        self.is_log_heard.load(Relaxed)
+    pub fn has_log_subscribers(&self) -> bool {
+        self.has_log_subscribers.load(Relaxed)
     }
 
     /// Publishes an event if a queue is bound, and builds it only then.
-    pub fn tell(&self, event: impl FnOnce() -> Event) {
-        if !self.are_heard() {
+    pub fn emit(&self, event: impl FnOnce() -> Event) {
+        if !self.has_subscribers() {
             return;
         }
         let Event { key, fields } = event();
@@ -159,21 +159,21 @@ impl Events {
 }
 
 /// Publishes the waiting messages for as long as the node runs.
-pub async fn publish(mut told: Told, broker: Arc<dyn Broker>) {
+pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
     let routing = broker.routing();
     let mut channel = LocalChannel::open(Arc::clone(&broker));
     let mut messages = Vec::new();
-    while told.waiting.recv_many(&mut messages, AT_ONCE).await > 0 {
+    while queue.waiting.recv_many(&mut messages, MAX_BATCH).await > 0 {
         let routed = messages.drain(..).filter_map(|message: Message| {
             let text = |octets: &Bytes| String::from_utf8_lossy(octets).into_owned();
             let (exchange, key) = (text(&message.exchange), text(&message.routing_key));
             Some((routing.route(VHOST, &exchange, &[&key], None)?, message))
         });
-        if timeout(PATIENCE, channel.publish_all(routed.collect())).await.is_err() {
+        if timeout(CONFIRM_TIMEOUT, channel.publish_all(routed.collect())).await.is_err() {
             warn!("a queue bound to {EVENTS} or {LOG} is not responding: it may miss recent events");
             channel = LocalChannel::open(Arc::clone(&broker));
         }
-        let lost = told.lost.swap(0, Relaxed);
+        let lost = queue.lost.swap(0, Relaxed);
         if lost > 0 {
             warn!(lost, "dropped events: the queues bound to {EVENTS} and {LOG} cannot keep up");
         }
@@ -189,13 +189,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_made_of_what_nobody_hears_and_too_much_is_counted() {
-        let (events, told) = Events::new();
-        events.tell(|| unreachable!("nobody listens"));
-        events.is_heard.store(true, Relaxed);
-        for _ in 0..WAITING + 3 {
-            events.tell(|| Event::new("queue.created", [("name", "q".into())]).by("me"));
+    fn events_need_a_subscriber_and_overflow_is_counted() {
+        let (events, queue) = Events::new();
+        events.emit(|| unreachable!("nobody listens"));
+        events.has_subscribers.store(true, Relaxed);
+        for _ in 0..CAPACITY + 3 {
+            events.emit(|| Event::new("queue.created", [("name", "q".into())]).by("me"));
         }
-        assert_eq!((told.waiting.len(), told.lost.load(Relaxed)), (WAITING, 3));
+        assert_eq!((queue.waiting.len(), queue.lost.load(Relaxed)), (CAPACITY, 3));
     }
 }

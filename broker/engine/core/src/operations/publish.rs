@@ -250,9 +250,9 @@ mod tests {
 
     use super::*;
     use crate::auth::Identity;
+    use crate::counters::ExchangeStats;
     use crate::ports::{Proposal, ProposalError};
     use crate::routing;
-    use crate::tally::ExchangeTallies;
 
     fn user(name: &str) -> Access {
         Access::of(Identity { name: name.to_owned(), grants: None }, "/")
@@ -337,7 +337,7 @@ mod tests {
     impl Client {
         fn new() -> Self {
             let routing = Arc::new(routing::Routes::new());
-            let routes = Routes::new(Arc::clone(&routing) as _, Arc::new(ExchangeTallies::default()));
+            let routes = Routes::new(Arc::clone(&routing) as _, Arc::new(ExchangeStats::default()));
             let cluster = Cluster { state: RwLock::default(), routing };
             cluster.apply(&Command::PutVhost { name: "/".into() });
             cluster.user(&[]);

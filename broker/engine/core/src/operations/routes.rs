@@ -10,16 +10,16 @@ use warren_message::Message;
 use warren_replication::types::QueueId;
 
 use super::{Access, OperationError};
+use crate::counters::{ExchangeCounters, ExchangeStats};
 use crate::ports::{CatalogAccess, Routing};
-use crate::tally::{ExchangeTallies, ExchangeTally};
 
-/// The most routes to remember. When there are more, the cache is emptied.
-const MOST_ROUTES: usize = 4096;
+/// The maximum number of cached routes. When there are more, the cache is emptied.
+const MAX_ROUTES: usize = 4096;
 
 /// The cache of one connection.
 pub struct Routes {
     routing: Arc<dyn Routing>,
-    tallies: Arc<ExchangeTallies>,
+    stats: Arc<ExchangeStats>,
     /// The routing table's generation when the cache was last emptied. It is read before any route
     /// is looked up, so that no outdated route stays.
     generation: u64,
@@ -27,15 +27,15 @@ pub struct Routes {
     renewals: u64,
     exchanges: FxHashMap<ShortStr, Exchange>,
     count: usize,
-    /// Whether anything was published since the last [`Routes::tell`].
+    /// Whether anything was published since the last [`Routes::flush_counters`].
     is_used: bool,
 }
 
 /// What the cache knows of an exchange.
 struct Exchange {
     /// The node's counters for this exchange.
-    tally: Arc<ExchangeTally>,
-    /// Messages published since they were last added to `tally`, and the queues that these reached.
+    counters: Arc<ExchangeCounters>,
+    /// Messages published since they were last added to `counters`, and the queues that these reached.
     published: u64,
     routed: u64,
     reads_properties: bool,
@@ -47,20 +47,20 @@ struct Exchange {
 impl Routes {
     /// An empty cache.
     #[must_use]
-    pub fn new(routing: Arc<dyn Routing>, tallies: Arc<ExchangeTallies>) -> Self {
+    pub fn new(routing: Arc<dyn Routing>, stats: Arc<ExchangeStats>) -> Self {
         let generation = routing.generation();
         let exchanges = FxHashMap::default();
-        Self { routing, tallies, generation, renewals: 0, exchanges, count: 0, is_used: false }
+        Self { routing, stats, generation, renewals: 0, exchanges, count: 0, is_used: false }
     }
 
     /// Adds the connection's counts to the node's. Once per turn is enough.
-    pub fn tell(&mut self) {
+    pub fn flush_counters(&mut self) {
         if !std::mem::take(&mut self.is_used) {
             return;
         }
         for exchange in self.exchanges.values_mut().filter(|exchange| exchange.published > 0) {
-            exchange.tally.published.fetch_add(std::mem::take(&mut exchange.published), Relaxed);
-            exchange.tally.routed.fetch_add(std::mem::take(&mut exchange.routed), Relaxed);
+            exchange.counters.published.fetch_add(std::mem::take(&mut exchange.published), Relaxed);
+            exchange.counters.routed.fetch_add(std::mem::take(&mut exchange.routed), Relaxed);
         }
     }
 
@@ -102,7 +102,7 @@ impl Routes {
     }
 
     fn forget(&mut self) {
-        self.tell();
+        self.flush_counters();
         self.exchanges.clear();
         self.count = 0;
     }
@@ -147,7 +147,7 @@ impl Routes {
         if let Some(known) = known.filter(|_| !reads_properties) {
             known.by_key.insert(routing_key.detached(), Arc::clone(&targets));
             self.count += 1;
-            if self.count > MOST_ROUTES {
+            if self.count > MAX_ROUTES {
                 self.forget();
             }
         }
@@ -197,9 +197,9 @@ impl Routes {
             known.kind == ExchangeKind::Topic && access.limits_topics(&catalog, name)
         };
         let reads_properties = self.routing.reads_properties(&access.vhost, name);
-        let tally = self.tallies.of(&access.vhost, name);
+        let counters = self.stats.of(&access.vhost, name);
         let by_key = FxHashMap::default();
-        let known = Exchange { tally, published: 0, routed: 0, reads_properties, limits_topics, by_key };
+        let known = Exchange { counters, published: 0, routed: 0, reads_properties, limits_topics, by_key };
         self.exchanges.insert(exchange.detached(), known);
         Ok(())
     }

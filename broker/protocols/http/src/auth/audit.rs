@@ -99,7 +99,7 @@ impl Entry {
             _ => ("failed", "audit.failed"),
         };
         info!(target: "audit", user = user.as_str(), client = %client, outcome, status, "{method} {path}");
-        api.cluster.events().tell(|| {
+        api.cluster.events().emit(|| {
             let fields = [
                 ("method", Value::text(method.as_str())),
                 ("path", Value::text(path.as_str())),

@@ -71,8 +71,8 @@ pub(crate) async fn local(user: User, Shared(api): Shared<Api>) -> Json<Vec<Traf
 
 fn here(api: &Api) -> Vec<Traffic> {
     let sums = {
-        let (tallies, catalog) = (api.cluster.exchange_tallies(), api.cluster.catalog());
-        tallies.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
+        let (stats, catalog) = (api.cluster.exchange_stats(), api.cluster.catalog());
+        stats.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
     };
     let rated = sums.into_iter().map(|(vhost, name, published, routed)| {
         let rates = api.metrics.sampler.exchange_rates(&vhost, &name);

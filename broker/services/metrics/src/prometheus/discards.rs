@@ -2,11 +2,11 @@
 
 use warren_shard::step::{Discard, QueueStatus};
 
-use super::{Counters, Gauges, Metrics, QUEUES, Registry, gauge};
+use super::{CounterFamily, Gauges, Metrics, QUEUES, Registry, gauge};
 
 /// `led` are the queues that the node leads.
 pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
-    let (of_node, of_queues, deferred) = (Counters::default(), Counters::default(), Gauges::default());
+    let (of_node, of_queues, deferred) = (CounterFamily::default(), CounterFamily::default(), Gauges::default());
     let reason = |why: Discard| ("reason", why.as_str().to_owned());
     for (why, count) in Discard::ALL.into_iter().zip(service.sampler.discarded()) {
         of_node.get_or_create(&vec![reason(why)]).inc_by(count);

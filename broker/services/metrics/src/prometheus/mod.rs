@@ -14,8 +14,8 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
+use warren_broker::counters::Counters;
 use warren_broker::descriptors;
-use warren_broker::tally::Tally;
 use warren_http_client::model::StandbyLag;
 use warren_service::{NodeStats, node_name};
 use warren_shard::step::{QueueStatus, Totals};
@@ -31,7 +31,7 @@ const QUEUES: usize = 1000;
 type Labels = Vec<(&'static str, String)>;
 type Gauges = Family<Labels, Gauge<i64, AtomicI64>>;
 type Levels = Family<Labels, Gauge<f64, AtomicU64>>;
-type Counters = Family<Labels, Counter>;
+type CounterFamily = Family<Labels, Counter>;
 
 impl Metrics {
     /// Renders metrics in the OpenMetrics text format. [`Scope::Sums`] includes Warren's own metrics,
@@ -96,12 +96,12 @@ fn standby(registry: &mut Registry, lag: StandbyLag) {
 }
 
 fn node(registry: &mut Registry, service: &Metrics) {
-    let NodeStats { connections, channels, tally, lease_left, links_up, commits, resources, policy_file, .. } =
+    let NodeStats { connections, channels, counters, lease_left, links_up, commits, resources, policy_file, .. } =
         service.cluster.stats();
     gauge(registry, "serving", "1 if the node serves clients", service.cluster.health().is_ok().into());
     gauge(registry, "connections", "Open client connections", connections);
     gauge(registry, "channels", "Open channels", channels);
-    clients(registry, &tally);
+    clients(registry, &counters);
     gauge(registry, "links_up", "Number of connected peer nodes", links_up);
     let lease = Gauge::<f64, AtomicU64>::default();
     lease.set(lease_left as f64 / 1e6);
@@ -165,25 +165,25 @@ fn node(registry: &mut Registry, service: &Metrics) {
 }
 
 /// Counters of this node's clients, regardless of which nodes lead their queues.
-fn clients(registry: &mut Registry, tally: &Tally) {
+fn clients(registry: &mut Registry, counters: &Counters) {
     for (name, help, total) in [
-        ("connections_opened", "Client connections opened", tally.connections),
-        ("connections_closed", "Client connections closed", tally.connections_closed),
-        ("channels_opened", "Channels opened", tally.channels),
-        ("channels_closed", "Channels closed", tally.channels_closed),
-        ("consumers_created", "Consumers created by clients of this node", tally.consumers),
-        ("client_messages_published", "Messages published by clients of this node", tally.published),
-        ("client_messages_confirmed", "Publishes confirmed to clients of this node", tally.confirmed),
-        ("client_messages_nacked", "Publishes nacked to clients of this node", tally.nacked),
-        ("client_messages_returned", "Mandatory messages returned to clients of this node", tally.returned),
-        ("client_messages_delivered", "Messages delivered to clients of this node", tally.delivered),
+        ("connections_opened", "Client connections opened", counters.connections),
+        ("connections_closed", "Client connections closed", counters.connections_closed),
+        ("channels_opened", "Channels opened", counters.channels),
+        ("channels_closed", "Channels closed", counters.channels_closed),
+        ("consumers_created", "Consumers created by clients of this node", counters.consumers),
+        ("client_messages_published", "Messages published by clients of this node", counters.published),
+        ("client_messages_confirmed", "Publishes confirmed to clients of this node", counters.confirmed),
+        ("client_messages_nacked", "Publishes nacked to clients of this node", counters.nacked),
+        ("client_messages_returned", "Mandatory messages returned to clients of this node", counters.returned),
+        ("client_messages_delivered", "Messages delivered to clients of this node", counters.delivered),
         (
             "client_messages_redelivered",
             "Messages delivered to clients of this node with the redelivered flag",
-            tally.redelivered,
+            counters.redelivered,
         ),
-        ("client_messages_acked", "Messages acknowledged or rejected by clients of this node", tally.acked),
-        ("client_messages_requeued", "Messages requeued by clients of this node", tally.requeued),
+        ("client_messages_acked", "Messages acknowledged or rejected by clients of this node", counters.acked),
+        ("client_messages_requeued", "Messages requeued by clients of this node", counters.requeued),
     ] {
         registry.register(name, help, ConstCounter::new(total));
     }
@@ -223,7 +223,7 @@ fn queues(registry: &mut Registry, service: &Metrics, statuses: &[QueueStatus], 
         registry.register(name, help, ConstCounter::new(total));
     }
     let [ready, unacked, consumers, bytes, in_sync] = [(); 5].map(|()| Gauges::default());
-    let [published, delivered, settled] = [(); 3].map(|()| Counters::default());
+    let [published, delivered, settled] = [(); 3].map(|()| CounterFamily::default());
     let rate = Levels::default();
     let [behind_messages, behind_bytes] = [(); 2].map(|()| Gauges::default());
     let behind_seconds = Levels::default();

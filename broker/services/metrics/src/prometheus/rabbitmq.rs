@@ -10,8 +10,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Unknown};
 use prometheus_client::registry::Registry;
+use warren_broker::counters::Counters;
 use warren_broker::descriptors;
-use warren_broker::tally::Tally;
 use warren_catalog::State;
 use warren_clients::report::{ChannelReport, ConnectionReport};
 use warren_service::{NodeStats, globals};
@@ -123,7 +123,7 @@ fn ready_bytes(status: &QueueStatus) -> u64 {
 
 /// Counters of client activity: of each channel, or the sum of all channels since the node
 /// started.
-const CLIENTS: [Spec<Tally>; 11] = [
+const CLIENTS: [Spec<Counters>; 11] = [
     ("channel_exchange_metrics", "channel_messages_published", "Messages published", Counter, |it| it.published),
     ("channel_exchange_metrics", "channel_messages_confirmed", "Publishes confirmed", Counter, |it| it.confirmed),
     (
@@ -196,7 +196,7 @@ const CONNECTIONS: [Spec<ConnectionReport>; 3] = [
 type Labelled<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 /// Counters of client activity, by protocol.
-const PROTOCOLS: [Labelled<Tally>; 8] = [
+const PROTOCOLS: [Labelled<Counters>; 8] = [
     ("global_messages_received", "Messages published", |it| it.published),
     ("global_messages_received_confirm", "Messages published in confirm mode", |it| it.to_confirm),
     ("global_messages_confirmed", "Publishes confirmed", |it| it.confirmed),
@@ -306,7 +306,7 @@ async fn register(registry: &mut Registry, service: &Metrics, scope: &Scope, led
     if scope.has_objects() {
         clients(&mut metrics, &service.registry.reports(&|_| true).await);
     } else {
-        metrics.each(&CLIENTS, &[(Vec::new(), &stats.tally)]);
+        metrics.each(&CLIENTS, &[(Vec::new(), &stats.counters)]);
         // Each connection has to be asked, which is too much for very many.
         if stats.connections <= OBJECTS as u64 {
             sums_of_clients(&mut metrics, &service.registry.reports(&|_| true).await);
@@ -325,16 +325,16 @@ async fn register(registry: &mut Registry, service: &Metrics, scope: &Scope, led
     ] {
         metrics.one("-", name, help, Gauge, open as f64);
     }
-    let by_protocol = |value: fn(&Tally) -> u64| {
+    let by_protocol = |value: fn(&Counters) -> u64| {
         let sample =
-            |(label, counters): (&&str, &Tally)| (vec![("protocol", (*label).to_owned())], value(counters) as f64);
+            |(label, counters): (&&str, &Counters)| (vec![("protocol", (*label).to_owned())], value(counters) as f64);
         stats.protocols.iter().map(sample).collect()
     };
     for (name, help, value) in PROTOCOLS {
         metrics.add(name, help, Counter, by_protocol(value));
     }
-    metrics.add("global_consumers", "Consumers", Gauge, by_protocol(Tally::open_consumers));
-    metrics.add("global_publishers", "Channels that have published", Gauge, by_protocol(Tally::open_publishers));
+    metrics.add("global_consumers", "Consumers", Gauge, by_protocol(Counters::open_consumers));
+    metrics.add("global_publishers", "Channels that have published", Gauge, by_protocol(Counters::open_publishers));
     // Queues do not know the protocols of their consumers, and dashboards expect this label.
     let protocol = || vec![("protocol", "amqp091".to_owned())];
     let totals = service.sampler.totals();
@@ -348,15 +348,15 @@ async fn register(registry: &mut Registry, service: &Metrics, scope: &Scope, led
 }
 
 fn node(metrics: &mut Writer<'_>, service: &Metrics, stats: &NodeStats) {
-    let NodeStats { tally, resources, commits, .. } = stats;
+    let NodeStats { counters, resources, commits, .. } = stats;
     for (name, help, total) in [
-        ("connections_opened", "Connections opened", tally.connections),
-        ("connections_closed", "Connections closed", tally.connections_closed),
-        ("channels_opened", "Channels opened", tally.channels),
-        ("channels_closed", "Channels closed", tally.channels_closed),
-        ("queues_declared", "Queues declared", tally.queues_declared),
-        ("queues_created", "Queues created", tally.queues_created),
-        ("queues_deleted", "Queues deleted", tally.queues_deleted),
+        ("connections_opened", "Connections opened", counters.connections),
+        ("connections_closed", "Connections closed", counters.connections_closed),
+        ("channels_opened", "Channels opened", counters.channels),
+        ("channels_closed", "Channels closed", counters.channels_closed),
+        ("queues_declared", "Queues declared", counters.queues_declared),
+        ("queues_created", "Queues created", counters.queues_created),
+        ("queues_deleted", "Queues deleted", counters.queues_deleted),
     ] {
         metrics.one("connection_churn_metrics", name, help, Counter, total as f64);
     }
@@ -458,17 +458,17 @@ fn sums_of_clients(metrics: &mut Writer<'_>, reports: &[ConnectionReport]) {
 
 fn clients(metrics: &mut Writer<'_>, reports: &[ConnectionReport]) {
     let named = |name: String| vec![("channel", name)];
-    let (mut connections, mut channels, mut tallies) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut connections, mut channels, mut channel_counters) = (Vec::new(), Vec::new(), Vec::new());
     for connection in reports.iter().take(OBJECTS) {
         for channel in connection.channels.iter().take(OBJECTS - channels.len()) {
             let labels = named(format!("{} ({})", connection.info.name, channel.number));
-            tallies.push((labels.clone(), &channel.counters));
+            channel_counters.push((labels.clone(), &channel.counters));
             channels.push((labels, channel));
         }
         connections.push((named(connection.info.name.clone()), connection));
     }
     metrics.each(&CHANNELS, &channels);
-    metrics.each(&CLIENTS, &tallies);
+    metrics.each(&CLIENTS, &channel_counters);
     metrics.each(&CONNECTIONS, &connections);
 }
 

@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 /// Defines the counters, and a way to iterate over them.
-macro_rules! tally {
+macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// Counts of messages, and of connections, channels, consumers and queues.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        pub struct Tally {
+        pub struct Counters {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        impl Tally {
+        impl Counters {
             const FIELDS: usize = [$(stringify!($name)),*].len();
 
             fn fields(&mut self) -> [&mut u64; Self::FIELDS] {
@@ -26,7 +26,7 @@ macro_rules! tally {
     };
 }
 
-tally! {
+counters! {
     /// Connections that were opened to a vhost.
     connections,
     /// Connections that were closed.
@@ -81,7 +81,7 @@ tally! {
     queues_deleted,
 }
 
-impl Tally {
+impl Counters {
     /// The number of current consumers.
     #[must_use]
     pub fn open_consumers(&self) -> u64 {
@@ -96,7 +96,7 @@ impl Tally {
     }
 }
 
-impl std::iter::Sum for Tally {
+impl std::iter::Sum for Counters {
     fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
         let mut total = Self::default();
         for mut part in parts {
@@ -108,12 +108,12 @@ impl std::iter::Sum for Tally {
 
 /// The sums of the counters of many connections, including closed ones.
 #[derive(Debug, Default)]
-pub struct Tallies([AtomicU64; Tally::FIELDS]);
+pub struct SharedCounters([AtomicU64; Counters::FIELDS]);
 
-impl Tallies {
+impl SharedCounters {
     /// Adds a connection's counts and resets them.
-    pub fn take(&self, tally: &mut Tally) {
-        for (sum, count) in self.0.iter().zip(tally.fields()) {
+    pub fn take(&self, counters: &mut Counters) {
+        for (sum, count) in self.0.iter().zip(counters.fields()) {
             if *count > 0 {
                 sum.fetch_add(*count, Relaxed);
                 *count = 0;
@@ -123,18 +123,18 @@ impl Tallies {
 
     /// The current sums.
     #[must_use]
-    pub fn sum(&self) -> Tally {
-        let mut tally = Tally::default();
-        for (sum, count) in self.0.iter().zip(tally.fields()) {
+    pub fn sum(&self) -> Counters {
+        let mut counters = Counters::default();
+        for (sum, count) in self.0.iter().zip(counters.fields()) {
             *count = sum.load(Relaxed);
         }
-        tally
+        counters
     }
 }
 
 /// Counts the messages that clients of this node publish to one exchange.
 #[derive(Debug, Default)]
-pub struct ExchangeTally {
+pub struct ExchangeCounters {
     /// Messages published.
     pub published: AtomicU64,
     /// Messages routed, counted once per destination.
@@ -142,15 +142,15 @@ pub struct ExchangeTally {
 }
 
 /// By vhost and name.
-type Exchanges = FxHashMap<(String, String), Arc<ExchangeTally>>;
+type Exchanges = FxHashMap<(String, String), Arc<ExchangeCounters>>;
 
 /// The counters of all exchanges since the node started.
 #[derive(Debug, Default)]
-pub struct ExchangeTallies(Mutex<Exchanges>);
+pub struct ExchangeStats(Mutex<Exchanges>);
 
-impl ExchangeTallies {
+impl ExchangeStats {
     /// The counters of one exchange. This takes a lock, so keep the result.
-    pub fn of(&self, vhost: &str, exchange: &str) -> Arc<ExchangeTally> {
+    pub fn of(&self, vhost: &str, exchange: &str) -> Arc<ExchangeCounters> {
         Arc::clone(self.0.lock().entry((vhost.to_owned(), exchange.to_owned())).or_default())
     }
 
@@ -163,8 +163,8 @@ impl ExchangeTallies {
     pub fn sums(&self, is_there: impl Fn(&str, &str) -> bool) -> Vec<(String, String, u64, u64)> {
         let mut exchanges = self.0.lock();
         exchanges.retain(|(vhost, name), _| is_there(vhost, name));
-        let sums = exchanges.iter().map(|((vhost, name), tally)| {
-            (vhost.clone(), name.clone(), tally.published.load(Relaxed), tally.routed.load(Relaxed))
+        let sums = exchanges.iter().map(|((vhost, name), counters)| {
+            (vhost.clone(), name.clone(), counters.published.load(Relaxed), counters.routed.load(Relaxed))
         });
         sums.collect()
     }
@@ -176,21 +176,21 @@ mod tests {
 
     #[test]
     fn counts_are_added_only_once() {
-        let tallies = Tallies::default();
-        let mut mine = Tally { published: 3, requeued: 1, ..Tally::default() };
-        tallies.take(&mut mine);
-        assert_eq!(mine, Tally::default());
+        let stats = SharedCounters::default();
+        let mut mine = Counters { published: 3, requeued: 1, ..Counters::default() };
+        stats.take(&mut mine);
+        assert_eq!(mine, Counters::default());
         mine.published = 2;
-        tallies.take(&mut mine);
-        assert_eq!(tallies.sum(), Tally { published: 5, requeued: 1, ..Tally::default() });
+        stats.take(&mut mine);
+        assert_eq!(stats.sum(), Counters { published: 5, requeued: 1, ..Counters::default() });
     }
 
     #[test]
     fn counters_of_a_deleted_exchange_are_removed() {
-        let tallies = ExchangeTallies::default();
-        tallies.of("/", "a").published.fetch_add(2, Relaxed);
-        tallies.of("/", "b");
-        assert_eq!(tallies.sums(|_, name| name == "a"), [("/".to_owned(), "a".to_owned(), 2, 0)]);
-        assert_eq!(tallies.sums(|_, _| true).len(), 1);
+        let stats = ExchangeStats::default();
+        stats.of("/", "a").published.fetch_add(2, Relaxed);
+        stats.of("/", "b");
+        assert_eq!(stats.sums(|_, name| name == "a"), [("/".to_owned(), "a".to_owned(), 2, 0)]);
+        assert_eq!(stats.sums(|_, _| true).len(), 1);
     }
 }
