@@ -16,7 +16,7 @@ use crate::wire::WireError;
 /// It is UTF-8 where RabbitMQ requires that: in all methods except those with content, whose
 /// exchange and routing key may have any octets. So look up names and route by
 /// [`ShortStr::as_bytes`], and use [`ShortStr::as_str`] to display them.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, Eq, PartialOrd, Ord)]
 pub struct ShortStr(Bytes);
 
 /// The error for a text of more than [`ShortStr::MAX`] octets.
@@ -152,6 +152,15 @@ impl Borrow<[u8]> for ShortStr {
 impl AsRef<str> for ShortStr {
     fn as_ref(&self) -> &str {
         self.as_str()
+    }
+}
+
+impl PartialEq for ShortStr {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        // glibc's `memcmp` takes hundreds of cycles for the dangling pointer of an empty string, such as the name
+        // of the default exchange.
+        self.0.len() == other.0.len() && (self.0.is_empty() || self.0 == other.0)
     }
 }
 

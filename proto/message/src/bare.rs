@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::envelope::{EncodedEnvelope, Envelope};
-use crate::message::Message;
+use crate::message::{Message, same};
 use crate::origin::Origin;
 
 /// The functions that read the properties of bare messages. They are passed to the engine, which therefore
@@ -32,7 +32,7 @@ impl BareFormat {
         // Publishers tend to repeat their properties.
         let mut last: Option<(Bytes, EncodedEnvelope)> = None;
         for (_, message) in messages.iter_mut().filter(|(_, message)| message.envelope.is_missing()) {
-            if let Some((_, envelope)) = last.as_ref().filter(|(properties, _)| *properties == message.properties) {
+            if let Some((_, envelope)) = last.as_ref().filter(|(properties, _)| same(properties, &message.properties)) {
                 message.envelope = envelope.clone();
                 continue;
             }

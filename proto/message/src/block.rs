@@ -30,8 +30,8 @@ pub fn write<'a>(messages: impl IntoIterator<Item = &'a Message>, out: &mut Byte
     let mut last: Option<&Message> = None;
     for message in messages {
         let Message { exchange, routing_key, envelope, properties, body } = message;
-        let same_route = last.is_some_and(|last| last.routing_key == routing_key && last.exchange == exchange);
-        let same_header = last.is_some_and(|last| last.properties == properties && last.envelope == *envelope);
+        let same_route = last.is_some_and(|last| message.has_route_of(last));
+        let same_header = last.is_some_and(|last| message.has_header_of(last));
         out.put_u8((u8::from(same_route) * SAME_ROUTE) | (u8::from(same_header) * SAME_HEADER));
         if !same_route {
             varint::put_bytes(out, exchange);

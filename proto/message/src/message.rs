@@ -45,6 +45,20 @@ impl Message {
         self.envelope.span().into()
     }
 
+    /// Whether both have the same exchange and routing key.
+    #[inline]
+    #[must_use]
+    pub fn has_route_of(&self, other: &Self) -> bool {
+        same(&self.routing_key, &other.routing_key) && same(&self.exchange, &other.exchange)
+    }
+
+    /// Whether both have the same envelope and properties.
+    #[inline]
+    #[must_use]
+    pub fn has_header_of(&self, other: &Self) -> bool {
+        same(&self.properties, &other.properties) && same(self.envelope.as_bytes(), other.envelope.as_bytes())
+    }
+
     /// Whether it can be stored as a bare message without loss.
     #[inline]
     #[must_use]
@@ -53,4 +67,11 @@ impl Message {
             && self.span() == 1
             && self.exchange.len().max(self.routing_key.len()) <= usize::from(u8::MAX)
     }
+}
+
+/// Compares without `memcmp` where possible. Neighbouring messages often share their slices, and glibc takes
+/// hundreds of cycles for the dangling pointer of an empty one.
+#[inline]
+pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && (one.is_empty() || one.as_ptr() == other.as_ptr() || one == other)
 }

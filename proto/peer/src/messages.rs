@@ -181,7 +181,7 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
     Ok(match kind {
         Kind::Publish(publish) => {
             let mut unpacker = Unpacker::new(&publish.table, publish.payload);
-            let mut messages = Vec::new();
+            let mut messages = Vec::with_capacity(unpacker.capacity(3));
             while !unpacker.rows.is_empty() {
                 let sequence = unpacker.rows.near()?;
                 messages.push((sequence, unpacker.message()?.1));

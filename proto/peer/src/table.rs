@@ -133,10 +133,10 @@ impl Packer {
     /// Writes a message, after the caller's flags for it.
     pub(crate) fn message(&mut self, flags: u64, message: &Message) {
         let mut flags = flags << OWN_BITS;
-        if message.exchange == self.last.exchange && message.routing_key == self.last.routing_key {
+        if message.has_route_of(&self.last) {
             flags |= SAME_ROUTE;
         }
-        if message.properties == self.last.properties && message.envelope == self.last.envelope {
+        if message.has_header_of(&self.last) {
             flags |= SAME_PROPERTIES;
         } else if !message.envelope.is_missing() {
             flags |= HAS_ENVELOPE;
@@ -179,7 +179,14 @@ impl<'a> Unpacker<'a> {
         Self { rows: Rows::new(table), payload, last: Message::default() }
     }
 
+    /// An estimate of the number of messages, if a row has at least this many bytes. It is bounded, because rows
+    /// with long numbers would otherwise reserve much more memory than they need.
+    pub(crate) fn capacity(&self, row: usize) -> usize {
+        (self.rows.rest.len() / row).min(1_024)
+    }
+
     /// The next message, after the caller's flags for it.
+    #[inline]
     pub(crate) fn message(&mut self) -> Result<(u64, Message), MessageError> {
         let flags = self.rows.number()?;
         if flags & SAME_ROUTE == 0 {

@@ -83,6 +83,7 @@ impl EntryBuilder {
         self.records.push(Record::EpochStart { leader, unclean });
     }
 
+    #[inline]
     pub(crate) fn publish(&mut self, session: Session, floor: u64, run: (u64, u64), message: Message) {
         self.offsets += message.span();
         self.bytes += message.weight() + 16;

@@ -28,6 +28,7 @@ enum Kind {
 
 impl Batch {
     /// Adds a publish. A channel's session must not change within a batch, except across [`Batch::push`].
+    #[inline]
     pub fn publish(&mut self, queue: QueueId, session: Session, sequence: u64, message: Message) {
         let request =
             self.joined(queue, Kind::Publish(session.channel), || Local::Publish { session, messages: Vec::new() });

@@ -34,15 +34,16 @@ pub(crate) struct Bodies {
 
 impl Bodies {
     /// Removes and returns this message, if it is in the cache.
+    #[inline]
     pub(crate) fn take(&mut self, offset: u64, budget: &mut Budget) -> Option<Message> {
         let at = match self.cached.front() {
             Some((first, _)) if *first == offset => 0,
             _ => self.cached.binary_search_by_key(&offset, |(o, _)| *o).ok()?,
         };
-        let (_, message) = if at == 0 { self.cached.pop_front() } else { self.cached.remove(at) }?;
-        self.bytes -= message.weight();
-        budget.used -= message.weight();
-        Some(message)
+        let weight = self.cached.get(at)?.1.weight();
+        self.bytes -= weight;
+        budget.used -= weight;
+        if at == 0 { self.cached.pop_front() } else { self.cached.remove(at) }.map(|(_, message)| message)
     }
 
     /// A copy of this message, if it is in the cache.

@@ -130,7 +130,7 @@ pub(super) fn deliveries_out(deliveries: &[Delivery]) -> wire::Deliveries {
 
 pub(super) fn deliveries_in(deliveries: wire::Deliveries) -> Result<Vec<Delivery>, MessageError> {
     let mut unpacker = Unpacker::new(&deliveries.table, deliveries.payload);
-    let mut found = Vec::new();
+    let mut found = Vec::with_capacity(unpacker.capacity(4));
     let mut last = None;
     while !unpacker.rows.is_empty() {
         let (flags, message): (u64, Message) = unpacker.message()?;
@@ -164,7 +164,7 @@ pub(super) fn read_out(consumer: ConsumerKey, next: Offset, messages: &[(Offset,
 
 pub(super) fn read_in(read: wire::Read) -> Result<ToEntry, MessageError> {
     let mut unpacker = Unpacker::new(&read.table, read.payload);
-    let mut messages = Vec::new();
+    let mut messages = Vec::with_capacity(unpacker.capacity(3));
     while !unpacker.rows.is_empty() {
         let offset = Offset(unpacker.rows.near()?);
         messages.push((offset, unpacker.message()?.1));

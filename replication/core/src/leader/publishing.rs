@@ -60,6 +60,7 @@ impl Leader {
         let mut intake =
             Intake { session, floor, terms, taken, keys: Vec::new(), arrivals: Vec::new(), producers: BTreeSet::new() };
         let (mut confirmed, mut refused, mut again) = (Vec::new(), Vec::new(), None);
+        self.builder.messages.reserve(messages.len());
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
             let last = sequence.saturating_add(message.span() - 1);
             match intake.taken.look_up(sequence) {

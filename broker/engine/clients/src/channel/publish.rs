@@ -93,6 +93,7 @@ impl Channel {
     }
 
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.
+    #[inline]
     pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
         let Routed { queues, replies, message, mandatory } = routed;
         let reached = (queues.len() + replies.len()) as u64;

@@ -119,14 +119,14 @@ impl Routes {
         routing_key: &ShortStr,
         properties: impl FnOnce() -> Option<Properties>,
     ) -> Result<Arc<[QueueId]>, OperationError> {
-        if !self.exchanges.contains_key(exchange.as_bytes()) {
+        if !self.exchanges.contains_key(exchange) {
             self.admit(cluster, access, exchange)?;
         }
         self.is_used = true;
-        let mut known = self.exchanges.get_mut(exchange.as_bytes());
+        let mut known = self.exchanges.get_mut(exchange);
         if let Some(known) = &mut known {
             known.published += 1;
-            if let Some(targets) = known.by_key.get(routing_key.as_bytes()) {
+            if let Some(targets) = known.by_key.get(routing_key) {
                 known.routed += targets.len() as u64;
                 return Ok(Arc::clone(targets));
             }
@@ -168,7 +168,7 @@ impl Routes {
         properties: &Properties,
     ) -> Result<Arc<[QueueId]>, OperationError> {
         // A full cache was emptied by `find`; then the catalog has to tell.
-        if self.exchanges.get(exchange.as_bytes()).is_none_or(|known| known.limits_topics) {
+        if self.exchanges.get(exchange).is_none_or(|known| known.limits_topics) {
             let (catalog, name) = (cluster.catalog(), exchange.as_str());
             if catalog.exchange(&access.vhost, name)?.kind == ExchangeKind::Topic {
                 routing_keys.iter().try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
