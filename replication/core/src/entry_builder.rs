@@ -67,7 +67,7 @@ impl EntryBuilder {
     }
 
     /// Whether something in it was decided by the time of this turn, so that the entry must have
-    /// that time too. This is so for de-duplication keys.
+    /// that time too. This is so for deduplication keys.
     fn is_timed(&self) -> bool {
         self.records.iter().any(|record| matches!(record, Record::Keys { .. }))
     }

@@ -1,4 +1,4 @@
-//! The de-duplication keys of messages that a queue has taken. For a certain time, a key keeps out
+//! The deduplication keys of messages that a queue has taken. For a certain time, a key keeps out
 //! other messages with the same key. Keys are derived from records, so a new leader knows them.
 //! They outlive the messages that brought them.
 

@@ -36,7 +36,7 @@ pub(crate) struct Leader {
     pace: Pace,
     /// Publishers' sessions as of the end of the log, committed or not (§4.8).
     appended: SessionTable,
-    /// De-duplication keys of messages that may not be committed yet.
+    /// Deduplication keys of messages that may not be committed yet.
     keys: Keys,
     /// Named producers as of the end of the log (§4.10).
     producers: Producers,
@@ -61,7 +61,7 @@ const RESERVATIONS: u32 = 40;
 /// An entry is written when it has this many offsets. Batches can reach that with few bytes.
 const MAX_OFFSETS: u64 = 1 << 20;
 
-/// The leader cannot go on (§4.6).
+/// The leader cannot continue (§4.6).
 pub(crate) struct Unfit;
 
 impl Leader {

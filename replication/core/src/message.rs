@@ -96,7 +96,7 @@ pub struct Anew {
     pub common: Index,
 }
 
-/// Why messages leave the queue for good (§3, `Settle`).
+/// Why messages leave the queue permanently (§3, `Settle`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettleReason {
     /// A consumer acknowledged them, or rejected them and they are not dead-lettered.

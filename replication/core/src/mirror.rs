@@ -152,7 +152,7 @@ impl Mirror {
         if let Some(from) = cut {
             state.truncate(now, from, from <= unclean.index, out);
         }
-        // New entries are acknowledged once they are on disk, anything else at once.
+        // New entries are acknowledged once they are on disk, anything else immediately.
         if fresh.is_empty() {
             self.owed = true;
         } else {

@@ -231,7 +231,7 @@ impl Progress {
         }
     }
 
-    /// The mirror is in a set that counts, so it has a copy to go on from.
+    /// The mirror is in a set that counts, so it has a copy to continue from.
     pub(crate) fn counts(&mut self) {
         self.anew = None;
     }

@@ -69,7 +69,7 @@ impl QueueState {
         &self.doomed
     }
 
-    /// The de-duplication keys of messages that were taken.
+    /// The deduplication keys of messages that were taken.
     #[must_use]
     pub fn keys(&self) -> &Keys {
         &self.keys
@@ -240,7 +240,7 @@ impl QueueState {
         }
     }
 
-    /// Settles the live messages in the inclusive range for good.
+    /// Settles the live messages in the inclusive range permanently.
     fn settle(&mut self, first: u64, last: u64, told: Option<&mut Committed>) {
         let end = last.saturating_add(1);
         if !self.counts.is_empty() {

@@ -67,7 +67,7 @@ pub struct Replica {
     resigned: Option<Moment>,
     /// When it last offered its log for an unclean election (§6.3).
     offered: Option<Moment>,
-    /// It found a contradiction (§5.2) and has stopped for good.
+    /// It found a contradiction (§5.2) and has stopped permanently.
     stopped: bool,
 }
 
@@ -321,7 +321,7 @@ impl Replica {
         }
     }
 
-    /// §4.6: it gives up this epoch for good and asks the catalog for an election.
+    /// §4.6: it gives up this epoch permanently and asks the catalog for an election.
     fn resign(&mut self, now: Moment, out: &mut Vec<Action>) {
         self.step_down(out);
         self.resigned = Some(now);

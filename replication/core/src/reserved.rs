@@ -109,7 +109,7 @@ impl Reserved {
     }
 }
 
-/// Writes a site's name. Policies allow at most 64 octets.
+/// Writes a site's name. Policies allow at most 64 bytes.
 pub(crate) fn put_site(out: &mut BytesMut, site: &Bytes) {
     let name = &site[..site.len().min(255)];
     out.put_u8(name.len() as u8);

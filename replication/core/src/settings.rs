@@ -19,7 +19,7 @@ pub struct Settings {
     /// The size in bytes of one append message built from memory, or of one read of this replica's
     /// log.
     pub batch_bytes: usize,
-    /// How many bytes are read back for a mirror at a time, and then sent to it at once.
+    /// How many bytes are read back for a mirror at a time, and then sent to it together.
     pub read_bytes: usize,
     /// The size in bytes at which an entry is sealed before its turn ends.
     pub entry_bytes: usize,

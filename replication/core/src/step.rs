@@ -80,7 +80,7 @@ pub enum Proposal {
         /// The terms for new messages. Without terms, all are taken.
         terms: Option<Box<Terms>>,
     },
-    /// Settles these messages for good.
+    /// Settles these messages permanently.
     Settle {
         /// Ascending.
         offsets: Vec<Offset>,
@@ -127,7 +127,7 @@ pub enum Proposal {
     Flush,
 }
 
-/// How a queue with limits or de-duplication treats new messages (§4.8). The terms do not apply to
+/// How a queue with limits or deduplication treats new messages (§4.8). The terms do not apply to
 /// publishes that are sent again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
@@ -136,8 +136,8 @@ pub struct Terms {
     pub room: Option<(u64, u64)>,
     /// Whether refused messages are kept in order to be dead-lettered.
     pub keep: bool,
-    /// For each message its de-duplication keys, and for how long (ms) each keeps out others with
-    /// the same key. Empty without de-duplication.
+    /// For each message its deduplication keys, and for how long (ms) each keeps out others with
+    /// the same key. Empty without deduplication.
     pub keys: Vec<Vec<(Key, u64)>>,
     /// Keys whose committed records no longer count, because their messages have left the queue.
     pub released: BTreeSet<Key>,
@@ -199,7 +199,7 @@ pub enum Action {
     /// Leader only: an entry is committed. Entries come in log order, each exactly once per epoch.
     /// The queue state already includes the entry.
     Committed(Committed),
-    /// Leader only: these publishes were sent again and can be answered at once (§4.8).
+    /// Leader only: these publishes were sent again and can be answered immediately (§4.8).
     Repeated {
         /// The publisher's session.
         session: Session,

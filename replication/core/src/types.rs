@@ -40,11 +40,11 @@ number!(
     QueueId
 );
 number!(
-    /// A broker node, for good: a stable hash of its configured name.
+    /// A node's permanent ID: a stable hash of its configured name.
     NodeId
 );
 number!(
-    /// A node's disk identity, drawn when its data folder is made (§1).
+    /// A node's disk identity, drawn when its data directory is made (§1).
     Incarnation
 );
 number!(
@@ -280,7 +280,7 @@ impl Assignment {
     /// Finds out whether every member that could lead ended before everything that it had
     /// acknowledged was on disk (§5.7). If so, returns the processes that are back with the rest of
     /// their log. Members that came back with nothing to lead with are left out, and so are those
-    /// whose disk is gone for good.
+    /// whose disk is gone permanently.
     #[must_use]
     pub fn unsynced(&self, is_gone: impl Fn(&Member) -> bool) -> Option<Vec<Process>> {
         let mut back = Vec::new();

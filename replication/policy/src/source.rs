@@ -228,7 +228,7 @@ pub enum FailBackSource {
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SynchronizationSource {
-    /// New copies are made at once.
+    /// New copies are made immediately.
     #[default]
     Automatic,
     /// An operator starts new copies.
@@ -270,7 +270,7 @@ impl From<DurabilitySource> for Durability {
 pub enum PromoteSource {
     /// Only a complete replica may lead.
     WhenSynced,
-    /// Any replica may lead, at once.
+    /// Any replica may lead, immediately.
     Always,
 }
 

@@ -29,7 +29,7 @@ pub(crate) const RAFT_STATE: &str = "raft-state";
 /// process under about 150 MiB, whatever is queued.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The node's configured name. The folder of another node is refused.
+    /// The node's configured name. The directory of another node is refused.
     pub node: String,
     /// Bytes of one memtable of the log. A queue that stays shorter than the memtables is only kept in
     /// memory, and costs the disk no more than its WAL bytes.
@@ -69,17 +69,17 @@ pub struct Database {
     pub(crate) clean: RangeInclusive<Boot>,
     boot: OnceLock<Boot>,
     pub(crate) sweeper: Mutex<Sweeper>,
-    /// The folder for logs that an unclean election left behind.
+    /// The directory for logs that an unclean election left behind.
     pub(crate) aside: PathBuf,
 }
 
-/// Opens a node's database in the folder `data`, which is created if it is missing. All that is
+/// Opens a node's database in the directory `data`, which is created if it is missing. All that is
 /// found is on disk again when this returns, and only therefore counts as durable (§1): RocksDB
 /// replays its write-ahead log into table files and syncs these and their manifest before it opens
 /// (`avoid_flush_during_recovery` stays off).
 ///
 /// # Errors
-/// [`StoreError::Locked`] if another process uses the folder, [`StoreError::OtherNode`] if it
+/// [`StoreError::Locked`] if another process uses the directory, [`StoreError::OtherNode`] if it
 /// belongs to another node, or an error of the disk. A database that lacks something that the node
 /// has vouched for is opened all the same; [`Database::check_age`] reports that.
 pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, StoreError> {
@@ -137,13 +137,13 @@ impl Database {
         identity::node_id(&self.identity.name)
     }
 
-    /// The disk identity that was drawn when the folder was made.
+    /// The disk identity that was drawn when the directory was made.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.identity.incarnation
     }
 
-    /// Whether release 0.1.0 has made the folder.
+    /// Whether release 0.1.0 has made the directory.
     #[must_use]
     pub fn is_of_first_release(&self) -> bool {
         self.identity.is_of_first_release
@@ -159,7 +159,7 @@ impl Database {
         Ok(*self.boot.get_or_init(|| boot))
     }
 
-    /// The cluster that this folder belongs to, if it has joined one.
+    /// The cluster that this directory belongs to, if it has joined one.
     ///
     /// # Errors
     /// If the disk fails.
@@ -167,7 +167,7 @@ impl Database {
         identity::cluster(&self.db)
     }
 
-    /// Binds the folder to its cluster for good.
+    /// Binds the directory to its cluster permanently.
     ///
     /// # Errors
     /// [`StoreError::OtherCluster`] if it belongs to another one already.
@@ -201,7 +201,7 @@ impl Database {
         Ok(())
     }
 
-    /// Gives the folder the identity of a new disk, because it is older than what it has vouched for
+    /// Gives the directory the identity of a new disk, because it is older than what it has vouched for
     /// (§5.5). The new disk has vouched for nothing, belongs to no cluster, and has no vote in a catalog.
     /// The queues' logs stay, and are treated like those of any replica that was away (§5.2). The process
     /// must start again afterwards.
@@ -215,7 +215,7 @@ impl Database {
         self.vouched.lock().begin_anew(self.db.latest_sequence_number())
     }
 
-    /// Lets the node go on alone, in a new cluster with this id. Its catalog is given as rows of
+    /// Lets the node continue alone, in a new cluster with this id. Its catalog is given as rows of
     /// `raft-state`. The disk is accepted as it is, even if it lacks something that it has vouched for.
     ///
     /// # Errors

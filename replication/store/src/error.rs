@@ -20,38 +20,38 @@ pub fn is_shortage(error: &dyn std::error::Error) -> bool {
 /// writes never: after a failed write, what is on disk is unknown until the store is opened again.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Another process has the folder open.
+    /// Another process has the directory open.
     #[error("{} is in use by another process; each node needs its own data directory", path.display())]
     Locked {
-        /// The database folder.
+        /// The database directory.
         path: PathBuf,
     },
-    /// The folder belongs to a node of another name.
+    /// The directory belongs to a node of another name.
     #[error(
         "{} holds the data of node '{found}', but this node is named '{expected}'; give each node its own \
          data directory, or restore node.name",
         path.display()
     )]
     OtherNode {
-        /// The database folder.
+        /// The database directory.
         path: PathBuf,
         /// The name that it was written under.
         found: String,
         /// The configured name.
         expected: String,
     },
-    /// The folder belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error("this node's data belongs to cluster {stored}, not to cluster {given}")]
     OtherCluster {
-        /// The cluster that the folder belongs to.
+        /// The cluster that the directory belongs to.
         stored: ClusterId,
         /// The cluster that it was to be bound to.
         given: ClusterId,
     },
-    /// The folder has a format that this version of the program does not read.
+    /// The directory has a format that this version of the program does not read.
     #[error("the data directory has format {found}; this version reads format {expected}")]
     Format {
-        /// The folder's format.
+        /// The directory's format.
         found: u64,
         /// The format that this program writes.
         expected: u64,
@@ -88,7 +88,7 @@ pub enum StoreError {
         /// What is wrong.
         reason: String,
     },
-    /// The node's own record in the folder cannot be understood.
+    /// The node's own record in the directory cannot be understood.
     #[error("the node's identity in the data directory is damaged: {0}")]
     Identity(&'static str),
     /// RocksDB failed.
@@ -97,7 +97,7 @@ pub enum StoreError {
     /// A file beside the database could not be read or written.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The cause.
         source: std::io::Error,

@@ -5,7 +5,7 @@
 //!
 //! Writes that count as soon as the store has them (§5.7) neither wait for a sync nor cause one.
 //! They reach the disk with the next sync, or after [`LATEST_SYNC`]. While there are such writes, a
-//! second thread does the syncs, so that this one can go on writing.
+//! second thread does the syncs, so that this one can continue writing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! The identity of a data folder: the node's name, the incarnation that was drawn when the folder
+//! The identity of a data directory: the node's name, the incarnation that was drawn when the directory
 //! was made, the boot counter, and the cluster's id. All are in the `meta` column family, under
 //! keys that begin with `n`.
 
@@ -12,11 +12,11 @@ use warren_replication::types::{Boot, Incarnation, NodeId};
 use crate::database::{META, RAFT_LOG, RAFT_STATE, column};
 use crate::error::StoreError;
 
-/// The folder format that this program writes. Folders of other formats are refused.
+/// The directory format that this program writes. Folders of other formats are refused.
 const FORMAT: u64 = 1;
 
 const KEY_FORMAT: &[u8] = b"n/format";
-/// The version of the program that made the folder. The first release did not write it.
+/// The version of the program that made the directory. The first release did not write it.
 const KEY_MADE_BY: &[u8] = b"n/made-by";
 const KEY_NAME: &[u8] = b"n/name";
 const KEY_INCARNATION: &[u8] = b"n/incarnation";
@@ -44,14 +44,14 @@ pub fn node_id(name: &str) -> NodeId {
     NodeId(std::hash::Hasher::finish(&hash))
 }
 
-/// The identity that is stored in the folder.
+/// The identity that is stored in the directory.
 pub(crate) struct Identity {
     pub(crate) name: String,
     pub(crate) incarnation: Incarnation,
     pub(crate) is_of_first_release: bool,
 }
 
-/// Reads the folder's identity, or draws and stores one if the folder is new. Refuses a folder of
+/// Reads the directory's identity, or draws and stores one if the directory is new. Refuses a directory of
 /// another node or format.
 pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, StoreError> {
     let Some(format) = get_u64(db, KEY_FORMAT)? else {
@@ -80,7 +80,7 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, St
     Ok(Identity { name: found, incarnation: Incarnation(incarnation), is_of_first_release })
 }
 
-/// Gives the folder the identity of a new disk: a new incarnation, no cluster, and nothing of a
+/// Gives the directory the identity of a new disk: a new incarnation, no cluster, and nothing of a
 /// catalog.
 pub(crate) fn begin_anew(db: &DB) -> Result<(), StoreError> {
     let meta = column(db, META)?;
@@ -96,7 +96,7 @@ pub(crate) fn begin_anew(db: &DB) -> Result<(), StoreError> {
     Ok(db.write_opt(batch, &synced())?)
 }
 
-/// Moves the folder to another cluster, whose catalog consists of these rows of `raft-state` and an
+/// Moves the directory to another cluster, whose catalog consists of these rows of `raft-state` and an
 /// empty log.
 pub(crate) fn begin_alone(db: &DB, cluster: ClusterId, state: &[(&'static [u8], Vec<u8>)]) -> Result<(), StoreError> {
     let mut batch = WriteBatch::default();
@@ -126,7 +126,7 @@ pub(crate) fn clean(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
 /// Notes that this boot has ended cleanly. When this returns, everything that it wrote is on disk.
 pub(crate) fn end(db: &DB, boot: Boot) -> Result<(), StoreError> {
     if get_u64(db, KEY_BOOT)? != Some(boot.0) {
-        // The folder has become that of a new disk, and this boot belongs to the old one.
+        // The directory has become that of a new disk, and this boot belongs to the old one.
         return Ok(db.flush_wal(true)?);
     }
     let before = clean(db)?;
@@ -136,12 +136,12 @@ pub(crate) fn end(db: &DB, boot: Boot) -> Result<(), StoreError> {
     Ok(db.put_cf_opt(column(db, META)?, KEY_CLEAN, boots.to_be_bytes(), &synced())?)
 }
 
-/// The cluster that the folder belongs to, if it ever joined one.
+/// The cluster that the directory belongs to, if it ever joined one.
 pub(crate) fn cluster(db: &DB) -> Result<Option<ClusterId>, StoreError> {
     Ok(get_u64(db, KEY_CLUSTER)?.map(ClusterId))
 }
 
-/// Binds the folder to a cluster for good. Refuses if it belongs to another one.
+/// Binds the directory to a cluster permanently. Refuses if it belongs to another one.
 pub(crate) fn set_cluster(db: &DB, given: ClusterId) -> Result<(), StoreError> {
     match cluster(db)? {
         Some(stored) if stored == given => Ok(()),

@@ -1,4 +1,4 @@
-//! The stored queues as they were at one moment, while writes go on. Backups are read from this.
+//! The stored queues as they were at one moment, while writes continue. Backups are read from this.
 
 use std::time::Duration;
 

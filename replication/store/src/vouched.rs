@@ -5,7 +5,7 @@
 //! apart.
 //!
 //! It lags by up to [`INTERVAL`], so that it costs only one small fsync in that time. It does not
-//! help if the whole folder was restored from a copy. Other nodes notice that, since they are told
+//! help if the whole directory was restored from a copy. Other nodes notice that, since they are told
 //! the number too (§5.5).
 
 use std::fs::File;
@@ -43,7 +43,7 @@ impl Vouched {
                 }
                 sequence
             }
-            // A new folder, or a power loss while the file was being created.
+            // A new directory, or a power loss while the file was being created.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
             Err(error) => return Err(fail(error)),
         };
@@ -71,7 +71,7 @@ impl Vouched {
         self.write(sequence)
     }
 
-    /// Writes the number to the file at once, if it is higher.
+    /// Writes the number to the file immediately, if it is higher.
     pub(crate) fn write(&mut self, sequence: u64) -> Result<(), StoreError> {
         if sequence <= self.sequence {
             return Ok(());

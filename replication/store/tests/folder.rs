@@ -1,4 +1,4 @@
-//! What the data folder guards against: two processes, another node's or
+//! What the data directory guards against: two processes, another node's or
 //! cluster's data, a log put back to an older state.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -46,7 +46,7 @@ fn the_space_of_overwritten_entries_comes_back() {
         assert!(std::time::Instant::now() < deadline, "{} bytes of tables are left", tables());
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
-    // The store may be closed while that goes on, and opened again at once.
+    // The store may be closed while that continues, and opened again immediately.
     let again = Write::Rewrite { entries: Vec::new(), over: Some((Index(1), Index(200))) };
     store.commit(&[(QueueId(1), Some(again))]).unwrap();
     drop(store);
@@ -181,7 +181,7 @@ fn a_database_that_ends_before_what_was_vouched_for_is_another_disk() {
     start(folder.path()).check_age(0).unwrap();
 }
 
-/// §5.5: what other nodes were told is on disk, even after a power loss. A folder that was
+/// §5.5: what other nodes were told is on disk, even after a power loss. A directory that was
 /// restored as a whole lacks it.
 #[test]
 fn what_others_are_told_is_never_more_than_what_a_crash_leaves() {
@@ -196,7 +196,7 @@ fn what_others_are_told_is_never_more_than_what_a_crash_leaves() {
     append(1);
     copy(folder.path(), older.path());
     let told = append(2);
-    // The folder as a kill at this moment would leave it.
+    // The directory as a kill at this moment would leave it.
     let killed = tempfile::tempdir().unwrap();
     copy(folder.path(), killed.path());
     start(killed.path()).check_age(told).unwrap();

@@ -1,4 +1,4 @@
-//! The commit thread: it commits everything that has piled up at once, reports completions in
+//! The commit thread: it commits all pending writes together, reports completions in
 //! order, and reports none after a failure.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

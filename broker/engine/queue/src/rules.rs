@@ -9,7 +9,7 @@ use crate::retry::Retry;
 /// The rules of one queue. The default is a plain queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
-    /// Whether it is an ordinary queue, a waiting room or a stream.
+    /// Whether it is an ordinary queue, a delay queue or a stream.
     pub kind: Kind,
     /// `x-message-ttl`: milliseconds that a message may wait in the queue.
     pub message_ttl: Option<u64>,
@@ -55,7 +55,7 @@ pub struct Rules {
     /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no
     /// `x-cache-ttl`.
     pub releases_keys: bool,
-    /// For a waiting room: publishes with the header `x-scheduled` change messages that wait there.
+    /// For a delay queue: publishes with the header `x-scheduled` change messages that wait there.
     /// All nodes have to know how.
     pub reschedules: bool,
     /// All nodes can read storage format 3: envelopes, and the notes in which a leader records decisions for
@@ -66,18 +66,18 @@ pub struct Rules {
     pub standby: bool,
     /// The way of each message is traced.
     pub traced: bool,
-    /// The same as `deduplicate` for messages that come through a de-duplicating exchange. Empty
+    /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty
     /// for most queues.
     pub once: Vec<Once>,
 }
 
-/// De-duplication of messages that are published to one exchange and come through a de-duplicating
+/// Deduplication of messages that are published to one exchange and come through a deduplicating
 /// one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Once {
     /// The exchange to which they are published.
     pub exchange: Bytes,
-    /// The de-duplicating exchange. Each such exchange remembers values separately.
+    /// The deduplicating exchange. Each such exchange remembers values separately.
     pub by: Bytes,
     /// For how long and for how many messages it remembers values.
     pub known: Deduplicate,
@@ -98,7 +98,7 @@ pub enum Kind {
     /// Each message goes to one consumer, and leaves the queue when that settles it.
     #[default]
     Queue,
-    /// The waiting room of a delayed-message exchange. It has no consumers; each message moves on
+    /// The delay queue of a delayed-message exchange. It has no consumers; each message moves on
     /// to its exchange when its `x-delay` is over.
     Delayed,
     /// `x-queue-type: stream`: an append-only log that many consumers read, each from its own

@@ -148,7 +148,7 @@ impl Bodies {
                 }
                 self.filled_to = self.filled_to.max(offset.0 + 1);
             }
-            // The search for the wanted message goes on even if the cache is full.
+            // The search for the wanted message continues even if the cache is full.
             if full && reached {
                 break;
             }

@@ -1,6 +1,6 @@
 //! The keys for deduplication (§4.8): hashes of a message's deduplication value. There is one key for
 //! the queue itself if it deduplicates, and one for
-//! each de-duplicating exchange through which the message came. Keys are stored in the log, so the
+//! each deduplicating exchange through which the message came. Keys are stored in the log, so the
 //! way to compute them must never change.
 
 use warren_message::{Annotations, BareFormat, Message};
@@ -8,7 +8,7 @@ use warren_queue::{Deduplicate, Rules};
 use warren_replication::keys::Key;
 use warren_replication::step::Terms;
 
-/// Whether these rules de-duplicate messages.
+/// Whether these rules deduplicate messages.
 pub(crate) fn asks(rules: &Rules) -> bool {
     rules.deduplicate.is_some() || !rules.once.is_empty()
 }
@@ -25,7 +25,7 @@ pub(crate) fn terms(rules: &Rules, bare: &BareFormat, messages: &[(u64, Message)
     terms.most_keys = exchanges.into_values().chain(own).fold(0, u32::saturating_add);
 }
 
-/// The message's key for the queue itself, if the queue de-duplicates.
+/// The message's key for the queue itself, if the queue deduplicates.
 pub(crate) fn own(rules: &Rules, annotations: &Annotations) -> Option<Key> {
     rules.deduplicate.and(annotations.deduplication_value.as_ref()).map(|value| hash(value.iter()))
 }

@@ -24,7 +24,7 @@ enum Stage {
     Draining,
     /// Deliveries have stopped. The election was last requested at this moment.
     Released(Moment),
-    /// It took too long. The request to go on as the leader was last made at `asked`. Whether
+    /// It took too long. The request to continue as the leader was last made at `asked`. Whether
     /// deliveries have stopped (`released`) stays as it was until the catalog has applied that.
     GivenUp { asked: Moment, released: bool },
 }

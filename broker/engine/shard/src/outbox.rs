@@ -92,7 +92,7 @@ impl Outbox {
         self.again.push((session, from));
     }
 
-    /// A reader of a stream gets these messages and goes on at `next`.
+    /// A reader of a stream gets these messages and continues at `next`.
     pub(crate) fn read(&mut self, consumer: ConsumerKey, next: u64, mut messages: Vec<(Offset, Message)>) {
         if let Some(ToEntry::Read { consumer: last, next: place, messages: known }) = self.reads.last_mut()
             && *last == consumer

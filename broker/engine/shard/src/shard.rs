@@ -120,7 +120,7 @@ impl Shard {
         queues
     }
 
-    /// The first messages in a waiting room that are due after this time and offset, in the order in
+    /// The first messages in a delay queue that are due after this time and offset, in the order in
     /// which they are due; at most so many. `None` unless this process leads it and knows them all.
     #[must_use]
     pub fn scheduled(&self, room: QueueId, after: (u64, u64), most: usize) -> Option<Vec<Scheduled>> {

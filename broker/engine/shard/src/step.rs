@@ -90,7 +90,7 @@ pub enum Input {
     /// The catalog has registered this boot of a node. If it is later than the predecessor's boot,
     /// the wait for the predecessor's lease ends (§6.7).
     Registered(NodeId, Boot),
-    /// A node has left the cluster for good, so nothing waits for it.
+    /// A node has left the cluster permanently, so nothing waits for it.
     Forgotten(NodeId),
     /// An operator has given these sites up. Messages reserved for them are available to everybody
     /// again (§4.9).
@@ -151,7 +151,7 @@ pub enum CatalogRequest {
         /// The planned successor.
         to: NodeId,
     },
-    /// Gives the planned handover up, as the successor takes too long: this leader goes on (§6.5).
+    /// Gives the planned handover up, as the successor takes too long: this leader continues (§6.5).
     KeepLeading(Arc<Assignment>),
     /// Deletes the queue, provided that its assignment in the catalog is still this one. It is an
     /// auto-delete queue without its last consumer, or was unused for longer than `x-expires`
@@ -172,12 +172,12 @@ pub struct ReadRequest {
     pub max_bytes: usize,
 }
 
-/// A message in a waiting room, and where it is in the log.
+/// A message in a delay queue, and where it is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scheduled {
     /// When it is due: milliseconds since 1970.
     pub due: u64,
-    /// Its offset in the waiting room.
+    /// Its offset in the delay queue.
     pub offset: u64,
     /// An entry of the log, at or before the one that holds it.
     pub entry: Index,
@@ -210,14 +210,14 @@ pub enum TraceEvent {
     },
     /// Returned to its place in the queue.
     Returned,
-    /// About to leave the queue for good, for this reason.
+    /// About to leave the queue permanently, for this reason.
     Leaves(SettleReason),
     /// About to move to an exchange, for this reason.
     MovesOn(Reason),
 }
 
 /// The results of one turn. If `leased` is set, the driver checks the lease first. It sends
-/// `messages` and `replies` at once, and passes `writes` to the group commit.
+/// `messages` and `replies` immediately, and passes `writes` to the group commit.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Writes for the store, in order. `None` deletes everything stored for the queue.

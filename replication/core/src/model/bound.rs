@@ -21,7 +21,7 @@ pub(crate) struct Bound {
     /// Messages that overtake earlier ones of their link, which arrive later or are lost. (The loss
     /// of a link's last messages needs no bound: they just never arrive.)
     pub(crate) overtakes: u8,
-    /// How often all timeouts of a node expire at once. Messages are then sent again, and mirrors
+    /// How often all timeouts of a node expire together. Messages are then sent again, and mirrors
     /// that are behind are proposed for removal.
     pub(crate) ticks: u8,
     /// How many in-sync members a commit needs.

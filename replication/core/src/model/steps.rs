@@ -265,7 +265,7 @@ impl State {
             while let Some(action) = queue.pop_front() {
                 match action {
                     Action::Write(write) => node.disk.write(write),
-                    // The store answers at once, with what is on its disk.
+                    // The store answers immediately, with what is on its disk.
                     Action::Read { reader, first, .. } => {
                         let entries = node.disk.read(first, 8);
                         let mut more = Vec::new();

@@ -24,7 +24,7 @@ pub enum Record {
         /// Their sequences in order, as inclusive ranges.
         runs: Vec<(u64, u64)>,
     },
-    /// These publishes were refused for good.
+    /// These publishes were refused permanently.
     Refuse {
         /// The publisher's session.
         session: Session,
@@ -58,7 +58,7 @@ pub enum Record {
         /// Their places in that queue, from 1, as inclusive ranges.
         runs: Vec<(u64, u64)>,
     },
-    /// Messages with these de-duplication keys were taken. Each key keeps out others for a certain
+    /// Messages with these deduplication keys were taken. Each key keeps out others for a certain
     /// time.
     Keys {
         /// Each key, and until when it holds (milliseconds since 1970).
@@ -66,7 +66,7 @@ pub enum Record {
         /// The maximum number of keys that the queue remembers.
         most: u32,
     },
-    /// These messages are settled for good.
+    /// These messages are settled permanently.
     Settle {
         /// Why.
         reason: SettleReason,

@@ -108,7 +108,7 @@ fn commits_wait_for_a_mirror_as_soon_as_it_is_proposed() {
     assert_eq!(committed(&leader.durable(B, 1, 2)).len(), 1);
 }
 
-/// §6.5: a member that others have removed may be shutting down. It is not proposed again at once,
+/// §6.5: a member that others have removed may be shutting down. It is not proposed again immediately,
 /// since commits would wait for it.
 #[test]
 fn a_member_that_others_took_out_is_not_asked_for_at_once() {

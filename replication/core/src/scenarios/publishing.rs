@@ -1,4 +1,4 @@
-//! Publishing: the log, sessions, de-duplication keys and origins (§3, §4.8).
+//! Publishing: the log, sessions, deduplication keys and origins (§3, §4.8).
 
 use super::*;
 

@@ -59,7 +59,7 @@ fn a_new_copy_waits_for_the_word_and_nothing_else_waits_for_it() {
     assert!(!committed(&bench.persist()).is_empty());
     assert_eq!(fed(&ends_at(&mut bench, C, at(0, 0)), C), 0);
     assert_eq!(state(&bench, C), MirrorState::Waiting);
-    // The waiting mirror is sent nothing, and the queue goes on.
+    // The waiting mirror is sent nothing, and the queue continues.
     assert_eq!(fed(&bench.propose(publish(1, 2, &[3])), C), 0);
     assert!(!committed(&bench.persist()).is_empty());
     assert_eq!(fed(&bench.pass(Settings::default().resend), C), 0);

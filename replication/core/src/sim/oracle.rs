@@ -314,7 +314,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Promises 4 and 6: a message is settled once and for good, and each return raises the
+    /// Promises 4 and 6: a message is settled once and permanently, and each return raises the
     /// delivery count by one.
     fn count(&mut self, told: &Committed) -> Result<(), String> {
         let index = told.index;
@@ -354,7 +354,7 @@ impl Oracle {
     /// Checks that the replica has applied only committed entries. At the end of the committed log
     /// its state must be the expected one.
     pub(crate) fn check(&self, who: Process, replica: &Replica, disk: &Disk) -> Result<(), String> {
-        // §3: only messages that were settled for good may lack their body.
+        // §3: only messages that were settled permanently may lack their body.
         let live = replica.queue_state().live();
         if let Some(lost) = disk.gone().find(|offset| live.contains(*offset) && !self.gone.contains(offset)) {
             return Err(format!("{who:?} has {lost} live, and without its body"));

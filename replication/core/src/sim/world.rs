@@ -613,7 +613,7 @@ impl World {
             let nodes = self.catalog.registered.iter().filter(|process| !seen.contains(process));
             let dead = nodes.map(|process| process.node).collect();
             self.catalog.elect(&seen, &dead, unwilling);
-            // Elects at once if all candidates have made an offer, and otherwise only sometimes.
+            // Elects immediately if all candidates have made an offer, and otherwise only sometimes.
             let now = self.catalog.now();
             let asked = seen.iter().filter(|process| now.last_resort || now.trailing.contains(&process.member()));
             let answered = asked.clone().filter(|process| now.offers.contains_key(process)).count();

@@ -484,7 +484,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// How much is in the queue.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        // In a waiting room all messages wait alike.
+        // In a delay queue all messages wait alike.
         let (waiting, resting) = if self.resting.in_room { (self.resting.len(), 0) } else { (0, self.resting.len()) };
         Counts {
             ready: self.ready.len() + waiting,

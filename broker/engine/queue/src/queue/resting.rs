@@ -1,5 +1,5 @@
 //! Messages that nobody gets before a certain time: those that a client has returned while the
-//! queue delays retries, and in a waiting room those whose time was changed. After that time each is
+//! queue delays retries, and in a delay queue those whose time was changed. After that time each is
 //! ready again, in its place.
 
 use std::hash::Hash;
@@ -15,7 +15,7 @@ pub(super) struct Resting {
     /// With the lanes to which they return.
     messages: Lanes,
     times: Timetable,
-    /// The queue is a waiting room: the times here stand for the messages' own due times.
+    /// The queue is a delay queue: the times here stand for the messages' own due times.
     pub(super) in_room: bool,
 }
 

@@ -252,7 +252,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         None
     }
 
-    /// The reader got messages of these sizes, in its turn or later, and goes on at `next`. If
+    /// The reader got messages of these sizes, in its turn or later, and continues at `next`. If
     /// `starved`, it waits until more messages have been [read from the log](Self::fetched).
     pub fn gave(&mut self, key: &K, weights: impl Iterator<Item = u32>, next: u64, starved: bool) {
         let Some(reader) = self.readers.get_mut(key) else { return };

@@ -135,7 +135,7 @@ impl QueueClient {
     }
 
     /// Passes messages on to a stream's consumer. They are not held: the next leader only has to
-    /// know where the consumer goes on and how many messages it has not acknowledged (§6.8).
+    /// know where the consumer continues and how many messages it has not acknowledged (§6.8).
     pub(super) fn read(
         &mut self,
         queue: QueueId,

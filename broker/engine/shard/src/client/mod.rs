@@ -124,7 +124,7 @@ impl QueueClient {
             || !self.out.is_empty()
     }
 
-    /// Begins a turn. The answers of the last one have left for good.
+    /// Begins a turn. The answers of the last one have left permanently.
     pub(crate) fn begin(&mut self) {
         self.just_answered.clear();
         self.just_empty.clear();

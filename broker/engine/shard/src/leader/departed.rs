@@ -115,7 +115,7 @@ impl Departed {
         (consumed, dead)
     }
 
-    /// A later boot of a node is registered, so old sessions of that node may end at once.
+    /// A later boot of a node is registered, so old sessions of that node may end immediately.
     pub(crate) fn registered(&mut self) {
         self.sessions_looked_at = None;
     }

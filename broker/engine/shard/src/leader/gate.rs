@@ -1,5 +1,5 @@
 //! Decides which publishes are refused, because the queue is full, or confirmed without being
-//! taken, because their de-duplication header is known already. The decision is made together with
+//! taken, because their deduplication header is known already. The decision is made together with
 //! the look-up of sequence numbers, so that it is made only once, and is a record in the log like
 //! any other (§4.8).
 

@@ -1,4 +1,4 @@
-//! How a leader handles messages of entry nodes, at once or as soon as that is allowed.
+//! How a leader handles messages of entry nodes, immediately or as soon as that is allowed.
 
 use std::collections::BTreeMap;
 
@@ -279,7 +279,7 @@ impl Leader {
             let holds = queue.holder(offset.0).is_some_and(|holder| holder.key.process == from);
             match queue.settle(offset.0) {
                 Leave::Unknown => {
-                    // It was settled before and that is committed, so the sender is told at once.
+                    // It was settled before and that is committed, so the sender is told immediately.
                     self.outboxes.to(from).settled.push(*offset);
                     false
                 }

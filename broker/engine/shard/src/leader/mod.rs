@@ -1,7 +1,7 @@
 //! The leader side of a queue. Messages from entry nodes come in; proposals for the log and
 //! messages for entry nodes go out. What commits changes the queue.
 //!
-//! - `messages` handles what entry nodes say, at once or when it is allowed
+//! - `messages` handles what entry nodes say, immediately or when it is allowed
 //! - `commits` applies committed entries, `delivering` serves consumers and gets, `reads` asks the store
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
 //! - `senders` recognizes publishes that come again over another connection
@@ -139,7 +139,7 @@ pub(crate) struct Leader {
     reported_activation: u64,
     /// The other sites that share the queue. The queue knows each by its index here.
     sites: Vec<Bytes>,
-    /// Whether the last consumer seems to have left for good.
+    /// Whether the last consumer seems to have left permanently.
     left_unused: bool,
     unused_said: Option<Moment>,
     /// Set while the queue is shut and about to be deleted.

@@ -3,7 +3,7 @@
 //! A client that returns or publishes a message and then asks must find the message in its place.
 //! So a question waits until the returns and publishes that its process sent before are committed.
 //! If other messages are ready, a get waits only for the publishes of its own channel and for the
-//! returns. Settled messages are gone at once, so nothing waits for settles.
+//! returns. Settled messages are gone immediately, so nothing waits for settles.
 //!
 //! While the queue is closed, nothing is answered: the queue is about to be deleted, and then these
 //! requests fail.
@@ -71,7 +71,7 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    /// Whether anything here needs ticks to go on.
+    /// Whether anything here needs ticks to continue.
     pub(super) fn wants_ticks(&self) -> bool {
         !self.gets.is_empty() || !self.behind.is_empty()
     }

@@ -54,7 +54,7 @@ impl Retries {
 }
 
 impl Leader {
-    /// Makes messages ready whose rest is over. Those of a waiting room move on to their exchange.
+    /// Makes messages ready whose rest is over. Those of a delay queue move on to their exchange.
     pub(super) fn wake(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         let Some(queue) = &mut self.queue else { return };
         let Some(next) = queue.next_wake() else { return };

@@ -113,7 +113,7 @@ impl Schedule {
         }
     }
 
-    /// A message or a command has left the log for good.
+    /// A message or a command has left the log permanently.
     pub(super) fn settled(&mut self, offset: u64) {
         if self.moved.is_empty() && self.moving.is_empty() && self.over.is_empty() {
             return;

@@ -103,7 +103,7 @@ impl LocalQueue {
         }
     }
 
-    /// Sends the leader's messages to entry nodes. Those for this node are handled at once.
+    /// Sends the leader's messages to entry nodes. Those for this node are handled immediately.
     pub(super) fn hand_out(&mut self, turn: &mut Turn<'_>) {
         let Some(leading) = &mut self.leading else { return };
         let (epoch, released) = (leading.epoch(), leading.is_released());
@@ -114,7 +114,7 @@ impl LocalQueue {
         let queue = self.queue;
         let say = |to: Process, message| {
             if released && needs_lease(&message) {
-                // It is sent if this leader goes on after all (§6.5).
+                // It is sent if this leader continues after all (§6.5).
                 kept.push((to.node, message));
             } else if to == me {
                 here.push(message);

@@ -118,7 +118,7 @@ pub enum ToChannel {
     Confirmed(QueueId, Vec<Confirm>),
     /// The queue will not take these publishes (ranges of sequence numbers), so they are nacked.
     Refused(QueueId, Vec<(u64, u64)>),
-    /// These publishes (ranges of sequence numbers) were to change messages of a waiting room, and no
+    /// These publishes (ranges of sequence numbers) were to change messages of a delay queue, and no
     /// such message waits. They changed nothing.
     Missed(QueueId, Vec<(u64, u64)>),
     /// A delivery for a consumer.

@@ -109,7 +109,7 @@ impl Fetching {
     }
 
     /// Handles the answer to a read. Readers whose next message is in it get another turn; for the
-    /// others the search goes on. Returns the page that was read. `found` is told the positions
+    /// others the search continues. Returns the page that was read. `found` is told the positions
     /// that were found by time.
     pub(super) fn answered(
         &mut self,

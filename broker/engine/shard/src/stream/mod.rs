@@ -139,7 +139,7 @@ impl Stream {
         (self.readers.is_some() && looks && !self.rules.standby).then_some(next)
     }
 
-    /// Whether anything here needs ticks to go on.
+    /// Whether anything here needs ticks to continue.
     pub(crate) fn wants_ticks(&self) -> bool {
         self.readers.is_none() || !self.waiting.is_empty() || !self.held_back.is_empty()
     }
@@ -266,7 +266,7 @@ impl Stream {
         }
     }
 
-    /// Attaches a reader, which begins anew or goes on where its entry node says that it was.
+    /// Attaches a reader, which begins anew or continues where its entry node says that it was.
     fn attach(&mut self, spec: &ConsumerSpec, replica: &Replica) {
         let Some(readers) = &mut self.readers else { return };
         let reading = spec.reading.as_ref();
@@ -289,7 +289,7 @@ impl Stream {
         match (from, next) {
             (ReadFrom::Time(time), _) => self.fetching.seek(spec.key, time, replica),
             (ReadFrom::Offset(_), _) | (_, None) => {}
-            // Tells the entry node the position, so that the next leader can go on from there even
+            // Tells the entry node the position, so that the next leader can continue from there even
             // if this node fails before there is anything to read.
             (_, Some(next)) => self.outboxes.to(spec.key.process).read(spec.key, next, Vec::new()),
         }

@@ -50,9 +50,9 @@ pub(super) fn end((offset, message): &(Offset, Message)) -> u64 {
 /// What a reader gets from a page.
 pub(super) struct Taken {
     pub(super) messages: Vec<(Offset, Message)>,
-    /// The offset at which the reader goes on.
+    /// The offset at which the reader continues.
     pub(super) next: u64,
-    /// The entry to go on with, if the page ends here.
+    /// The entry to continue with, if the page ends here.
     pub(super) then: Option<Index>,
 }
 

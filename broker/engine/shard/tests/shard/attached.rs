@@ -142,7 +142,7 @@ fn a_return_counts_once_the_outdated_channel_is_gone() {
 }
 
 /// `x-cancel-on-ha-failover`: the consumer is cancelled once and its messages are returned, except
-/// those that it has settled before. Other consumers go on.
+/// those that it has settled before. Other consumers continue.
 #[test]
 fn a_consumer_that_wants_to_be_told_of_another_leader_is_cancelled_then() {
     let mut shard = node(&[1]);

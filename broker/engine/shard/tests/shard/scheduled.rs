@@ -21,7 +21,7 @@ const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
 const SESSION: Session = Session::new(ME, 1, 1, 0);
 
-/// A node that leads the queue, with a disk that syncs at once and a mover that answers at once.
+/// A node that leads the queue, with a disk that syncs immediately and a mover that answers immediately.
 struct Node {
     shard: Shard,
     rules: Rules,

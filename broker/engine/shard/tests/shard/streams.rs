@@ -83,7 +83,7 @@ impl Node {
         })
     }
 
-    /// Runs turns until nothing more happens. Readers write and acknowledge at once.
+    /// Runs turns until nothing more happens. Readers write and acknowledge immediately.
     fn turns(&mut self, mut inputs: Vec<Input>) {
         while !inputs.is_empty() {
             self.now = self.now.plus_micros(1_000);
@@ -366,7 +366,7 @@ fn what_is_beyond_the_size_goes_and_readers_begin_behind_it() {
     for number in [2, 3] {
         assert_eq!(node.read(number), (first..1_101).collect::<Vec<_>>());
     }
-    // A reader whose next message was removed goes on with the oldest one left.
+    // A reader whose next message was removed continues with the oldest one left.
     node.idle.clear();
     node.turns(vec![
         Input::Local(QUEUE, Local::Written(key(1), 1)),

@@ -29,7 +29,7 @@ use warren_shard::{Settings, Shard};
 const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
 
-/// A node that leads a queue with some rules, and a disk that always syncs at once.
+/// A node that leads a queue with some rules, and a disk that always syncs immediately.
 struct Node {
     shard: Shard,
     rules: Rules,
@@ -45,7 +45,7 @@ struct Node {
     numbers: u64,
     heard: Vec<ToChannel>,
     moved: Vec<(Reason, Offset, Bytes)>,
-    /// Whether the mover answers at once.
+    /// Whether the mover answers immediately.
     mover: bool,
     /// The mover defers messages with this body.
     obstacle: Option<(&'static str, Obstacle)>,

@@ -95,7 +95,7 @@ fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
     assert_eq!((node.body(), node.body(), node.body()), ("queued".into(), "again".into(), "-".into()));
 }
 
-/// Values of a de-duplicating exchange are compared in the queues behind it.
+/// Values of a deduplicating exchange are compared in the queues behind it.
 #[test]
 fn what_comes_through_a_deduplicating_exchange_is_taken_once() {
     let known = Deduplicate { window: 1_000, values: 10 };
