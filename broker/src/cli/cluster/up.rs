@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use warren_config::{Period, UserConfig};
 use warren_local_cluster::{Interrupts, Layout, Node, Options, process};
+use warren_policy_file::PolicyFileError;
 use warren_replication::plural;
 
 use super::{CliError, output};
@@ -45,9 +46,11 @@ pub(super) struct Args {
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    // A node only logs an invalid policy file, and would run without the policies.
-    if let Some(file) = &args.policy {
-        warren_policy_file::read(file)?;
+    // A node only logs an invalid policy file, and would run without the policies. An empty file has none
+    // to lose, and scripts pass one for a cluster without policies.
+    match args.policy.as_deref().map(warren_policy_file::read) {
+        None | Some(Ok(_) | Err(PolicyFileError::Empty(_))) => {}
+        Some(Err(error)) => return Err(error.into()),
     }
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
     let layout = Layout::open_or_create(
