@@ -93,7 +93,7 @@ impl Selection {
         query.finish()
     }
 
-    /// Reads the query of [`Wanted::path`].
+    /// Reads the query of [`Selection::path`].
     fn read(query: &Query) -> Result<Self, ApiError> {
         let unknown = || ApiError::bad_request("invalid query for an internal route");
         let kind = match query.text("kind") {

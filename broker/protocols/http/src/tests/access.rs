@@ -20,6 +20,9 @@ async fn changes_and_refusals_are_audited() {
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
     let _logging = tracing::subscriber::set_default(subscriber);
+    // With a single dispatcher, `tracing` would ask only the thread that first reaches a log statement, which may
+    // belong to another test.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     // Other tests may have reached these log statements without a subscriber, which disables them.
     tracing::callsite::rebuild_interest_cache();
     let served = Served::new().await;

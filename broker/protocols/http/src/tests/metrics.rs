@@ -31,6 +31,7 @@ async fn metrics_are_public_and_include_queues() {
         },
         ..fake::status(queue)
     }]);
+    served.metrics.sample().await;
     let text = served.text("/metrics").await;
     for line in [
         "warren_serving 1",

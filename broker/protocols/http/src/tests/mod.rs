@@ -101,6 +101,7 @@ fn settings() -> Settings {
 
 struct Served {
     cluster: Arc<FakeCluster>,
+    metrics: Arc<Metrics>,
     address: SocketAddr,
 }
 
@@ -122,10 +123,11 @@ impl Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let services = services(&cluster);
-        services.metrics.sample().await;
+        let metrics = Arc::clone(&services.metrics);
+        metrics.sample().await;
         let api = Server::new(services, settings(), Trust::everybody());
         tokio::spawn(api.serve(listener, None, 100, encryption));
-        Self { cluster, address }
+        Self { cluster, metrics, address }
     }
 
     fn user(&self, name: &str, tag: &str) {
