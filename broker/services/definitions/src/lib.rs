@@ -1,6 +1,6 @@
 //! Definitions: everything in a broker except its messages, in RabbitMQ's JSON format.
 //!
-//! [`export`] and [`Import`] handle whole files, including those of RabbitMQ 3 and 4. The public modules
+//! [`export()`] and [`Import`] handle whole files, including those of RabbitMQ 3 and 4. The public modules
 //! read and write single objects, which have the same format in the HTTP API.
 
 pub mod arguments;

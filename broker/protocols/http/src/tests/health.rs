@@ -24,7 +24,8 @@ async fn a_starting_node_is_live_and_reports_its_progress() {
     let address = listener.local_addr().unwrap();
     let (waits, waits_for) = watch::channel(None);
     tokio::spawn(crate::starting("node-1".to_owned(), waits_for, listener, None));
-    let served = Served { cluster: Arc::new(FakeCluster::new()), address };
+    let cluster = Arc::new(FakeCluster::new());
+    let served = Served { metrics: services(&cluster).metrics, cluster, address };
     assert_eq!(served.get("", "/health/live").await.unwrap()["status"], "ok");
     for path in ["/health", "/health/ready", "/api/nodes"] {
         let error = served.get("", path).await.unwrap_err();
