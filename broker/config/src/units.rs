@@ -41,7 +41,7 @@ impl Period {
     }
 }
 
-/// A number of bytes, written as [`measure::bytes`] reads it.
+/// A number of bytes, written as [`measure::octets`] reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(u64);
 

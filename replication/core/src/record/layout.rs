@@ -2,7 +2,7 @@
 //!
 //! Storage formats 1 and 2 have a table with four lengths per message (u8 exchange, u8 routing key, u32
 //! properties, u32 body), followed by the four parts of each message. Format 3 has a
-//! [block](warren_message::block).
+//! [`block`].
 
 use bytes::{BufMut, BytesMut};
 use warren_message::Message;

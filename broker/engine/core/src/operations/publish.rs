@@ -62,7 +62,7 @@ struct Asks {
     copies: bool,
     /// The publisher wants to hear what becomes of the message; see [`notify`].
     notice: bool,
-    /// The message may change what waits in a delayed-message exchange; see [`order`].
+    /// The message may change what waits in a delayed-message exchange; see [`schedule`].
     order: bool,
     /// The headers claim that the message has died before, and the publisher is not trusted with that;
     /// see [`first_death`].
