@@ -50,10 +50,15 @@ async fn a_full_queue_refuses() {
 async fn a_killed_node_loses_nothing() {
     const MESSAGES: u32 = 2000;
     let (place, broker) = broker(&["sending.killed"]).await;
+    let killed = std::sync::Arc::new(tokio::sync::Notify::new());
     let sending = {
-        let broker = broker.clone();
+        let (broker, killed) = (broker.clone(), killed.clone());
         tokio::spawn(async move {
             for first in (0..MESSAGES).step_by(100) {
+                // A fast broker would otherwise confirm everything before the kill.
+                if first + 100 == MESSAGES {
+                    killed.notified().await;
+                }
                 let messages = (first..first + 100).map(|n| Message::to_queue("sending.killed").json(&n).unwrap());
                 for sent in broker.send_all(messages).await {
                     sent.unwrap();
@@ -64,6 +69,7 @@ async fn a_killed_node_loses_nothing() {
     eventually("something confirmed", async || (broker.stats().confirmed >= 200).then_some(())).await;
     // Connections begin at the first node.
     place.cluster.lock().unwrap().nodes[0].kill(std::time::Duration::ZERO);
+    killed.notify_one();
     sending.await.unwrap();
     place.cluster.lock().unwrap().nodes[0].keep_running().unwrap();
     assert!(broker.stats().connections > 1, "{:?}", broker.stats());
