@@ -70,6 +70,31 @@ number!(
     Offset
 );
 
+/// The position of the partition number in a queue ID. The 256 partitions of a queue keep its IDs below 2⁵³, so
+/// JavaScript represents them exactly.
+const PARTITION_SHIFT: u32 = 44;
+
+impl QueueId {
+    /// The ID of the queue that this is a partition of. It is also the ID of partition 0, and a queue that
+    /// is not partitioned is its own base. Only base IDs are assigned in ascending order.
+    #[must_use]
+    pub const fn base(self) -> Self {
+        Self(self.0 & ((1 << PARTITION_SHIFT) - 1))
+    }
+
+    /// The number of this partition, from 0.
+    #[must_use]
+    pub const fn partition(self) -> u16 {
+        (self.0 >> PARTITION_SHIFT) as u16
+    }
+
+    /// The ID of a partition of the same queue.
+    #[must_use]
+    pub const fn with_partition(self, partition: u16) -> Self {
+        Self(self.base().0 | (partition as u64) << PARTITION_SHIFT)
+    }
+}
+
 /// A moment on the node's own suspend-counting clock (`CLOCK_BOOTTIME`), in
 /// microseconds. Moments of different processes are never compared (§6.7).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
