@@ -263,7 +263,11 @@ impl Membership {
     fn for_cluster_version(&self, command: Command) -> Result<Command, ProposeError> {
         let version = self.state().version();
         match command {
-            Command::DeclareQueue(declare) => Ok(Command::DeclareQueue(declare.with_compatible_locator())),
+            Command::DeclareQueue(declare) => {
+                let declare = declare.with_compatible_locator();
+                self.state().check_distribution_support(&declare).map_err(ProposeError::Refused)?;
+                Ok(Command::DeclareQueue(declare))
+            }
             Command::DeclareExchange(declare) if declare.kind.version() > version => {
                 Err(ProposeError::Refused(Refusal::UnknownExchangeType(declare.kind.name().to_owned())))
             }

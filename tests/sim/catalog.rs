@@ -306,6 +306,7 @@ impl Catalog {
             consumer_timeout: None,
             delayed_retry: Default::default(),
             keeps_dead_letters: false,
+            distribution: Default::default(),
             trace: false,
             prepared: None,
         };

@@ -41,6 +41,7 @@ pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
         once: once.collect(),
         format_3: common.format_3,
         standby: common.standby,
+        groups: state.policies().message_groups(queue).filter(|_| state.distributes_messages()),
         traced: state.policies().traces(queue),
         retry: retry(&state.policies().delayed_retry(queue)),
         ..rules
@@ -101,6 +102,8 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         releases_keys: flag("x-message-deduplication") && number("x-cache-ttl").is_none(),
         history_length: None,
         once: Vec::new(),
+        groups: None,
+        hold_groups: false,
         traced: false,
         standby: false,
         retry: None,

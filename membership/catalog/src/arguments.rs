@@ -218,7 +218,7 @@ fn too_long(millis: i64) -> Option<String> {
     (millis > MAX_TIME).then(|| format!("{{value_too_large,{millis}}}"))
 }
 
-fn unacceptable(value: &Value) -> String {
+pub(super) fn unacceptable(value: &Value) -> String {
     format!("{{unacceptable_type,{}}}", value.kind())
 }
 

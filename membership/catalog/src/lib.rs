@@ -8,6 +8,7 @@
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`:
 //!   de-duplicating exchanges; `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
+//! - `distribution.rs`: the arguments and policy keys for message groups and partitions
 //! - `sharing.rs`: one copy in memory of what queues have alike
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)
@@ -36,6 +37,7 @@ mod bindings;
 pub mod command;
 pub mod controller;
 mod deduplication;
+mod distribution;
 mod groups;
 mod handover;
 pub mod history;

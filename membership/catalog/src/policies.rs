@@ -276,8 +276,8 @@ impl State {
     }
 
     /// Reports the queues whose rules may have changed although their plan is the same. Maximum
-    /// age, tracing, retry delays, the dead-letter strategy and de-duplicating exchanges are not part of
-    /// the plan.
+    /// age, tracing, retry delays, the dead-letter strategy, message groups, partitions and de-duplicating
+    /// exchanges are not part of the plan.
     fn note_rules(&self, before: &Policies, changes: &mut Vec<Change>) {
         let deduplicates = |queue: &Queue| self.vhost(&queue.vhost).is_ok_and(|vhost| !vhost.deduplicating.is_empty());
         for (id, queue) in &self.queues {
@@ -285,7 +285,8 @@ impl State {
             let traced = before.traces(queue) != self.policies.traces(queue);
             let pauses = before.delayed_retry(queue) != self.policies.delayed_retry(queue);
             let keeps = before.keeps_dead_letters(queue) != self.policies.keeps_dead_letters(queue);
-            if aged || traced || pauses || keeps || deduplicates(queue) {
+            let distributes = before.distribution(queue) != self.policies.distribution(queue);
+            if aged || traced || pauses || keeps || distributes || deduplicates(queue) {
                 changes.push(Change::Queue(*id));
             }
         }

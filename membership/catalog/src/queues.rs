@@ -282,6 +282,9 @@ impl State {
             if self.checks_retries() {
                 retries::check(declare)?;
             }
+            if self.distributes_messages() {
+                crate::distribution::check(declare, &self.policies)?;
+            }
             return Ok(None);
         };
         let owner = declare.exclusive.then_some(declare.owner);
@@ -296,6 +299,9 @@ impl State {
         arguments::same(resource, arguments::OF_QUEUES, &declare.arguments, &queue.arguments)?;
         if self.checks_retries() {
             arguments::same(resource, retries::ARGUMENTS, &declare.arguments, &queue.arguments)?;
+        }
+        if self.distributes_messages() {
+            arguments::same(resource, crate::distribution::ARGUMENTS, &declare.arguments, &queue.arguments)?;
         }
         Ok(Some(id))
     }

@@ -18,7 +18,8 @@ use super::unclean::Takeover;
 /// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
-/// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes.
+/// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
+/// and message groups and partitions.
 pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
@@ -66,6 +67,12 @@ impl State {
     /// Whether every node can read queue logs of storage format 3, with envelopes and notes.
     #[must_use]
     pub const fn reads_format_3(&self) -> bool {
+        self.version >= 8
+    }
+
+    /// Whether the arguments and policy keys for message groups and partitions have an effect.
+    #[must_use]
+    pub const fn distributes_messages(&self) -> bool {
         self.version >= 8
     }
 

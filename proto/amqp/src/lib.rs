@@ -34,7 +34,9 @@ pub use generated::{
 };
 pub use method::{Arguments, MethodId};
 pub use out::{Delivery, OutBuffer};
-pub use properties::{BASIC, ContentHeader, Properties, PropertiesBuilder, has_header, with_long_header};
+pub use properties::{
+    BASIC, ContentHeader, Properties, PropertiesBuilder, encoded_header, has_header, with_long_header,
+};
 pub use sequence::{BadSequence, Sequence};
 pub use short_str::{ShortStr, TooLong};
 pub use table::{FieldArray, FieldTable, Value};

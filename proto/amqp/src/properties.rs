@@ -316,7 +316,13 @@ impl<'a> Split<'a> {
 /// Whether properties in wire form have a header of this name. Nothing behind it is read.
 #[must_use]
 pub fn has_header(wire: &[u8], name: &str) -> bool {
-    Split::of(wire).is_some_and(|split| split.header(name).is_some())
+    encoded_header(wire, name).is_some()
+}
+
+/// The value of a header in encoded properties, beginning with the letter of its type. Nothing is copied.
+#[must_use]
+pub fn encoded_header<'a>(wire: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    Split::of(wire)?.header(name)
 }
 
 /// Adds a header with a long value to properties in wire form (as in

@@ -227,6 +227,17 @@ impl FieldTable {
         })
     }
 
+    /// The names of the fields in order, without decoding their values.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (&length, behind) = rest.split_first()?;
+            let (name, value) = behind.split_at_checked(usize::from(length))?;
+            rest = check_value(value, 0).ok()?;
+            Some(name)
+        })
+    }
+
     /// A copy that does not keep the read buffer alive.
     pub fn detached(&self) -> Self {
         FieldTable(Bytes::copy_from_slice(&self.0))

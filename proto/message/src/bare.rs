@@ -1,10 +1,14 @@
 //! Envelopes for [bare](Message::bare) messages.
 
+use std::borrow::Cow;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::envelope::{EncodedEnvelope, Envelope};
 use crate::message::{Message, same};
 use crate::origin::Origin;
+
+type FindHeader = for<'a> fn(&'a [u8], &str) -> Option<Cow<'a, [u8]>>;
 
 /// The functions that read the properties of bare messages. They are passed to the engine, which therefore
 /// depends on no wire codec.
@@ -12,6 +16,8 @@ use crate::origin::Origin;
 pub struct BareFormat {
     /// Derives the envelope from the properties.
     pub envelope: fn(&Bytes) -> Envelope,
+    /// Finds a header in the properties, and returns its string, or the decimal digits of its integer.
+    pub header: FindHeader,
     /// Removes a publisher's sequence number from the properties. The rest is written to the buffer.
     pub take_sequence: fn(&mut Bytes, &mut BytesMut) -> Option<Origin>,
     /// Removes the position in another site's queue from the properties.

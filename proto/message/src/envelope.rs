@@ -229,6 +229,17 @@ pub(crate) fn span(encoded: &[u8]) -> u32 {
     fields(encoded).find(|(_, tag, _)| *tag == tag::BATCH).and_then(|(.., value)| batch_size(value)).unwrap_or(1)
 }
 
+/// The format that an encoded envelope names.
+#[inline]
+pub(crate) fn format(encoded: &[u8]) -> Format {
+    encoded.first().map_or(Format::AMQP_091, |tag| Format(*tag))
+}
+
+/// The group in an encoded envelope.
+pub(crate) fn group(encoded: &[u8]) -> Option<&[u8]> {
+    fields(encoded).find(|(_, tag, _)| *tag == tag::GROUP).map(|(.., value)| value)
+}
+
 /// An [`Envelope`] as it is stored and sent. The default is the missing envelope of a bare message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EncodedEnvelope(Bytes);
@@ -268,7 +279,7 @@ impl EncodedEnvelope {
     #[inline]
     #[must_use]
     pub fn format(&self) -> Format {
-        self.0.first().map_or(Format::AMQP_091, |tag| Format(*tag))
+        format(&self.0)
     }
 
     /// Whether a leader has to read this envelope whatever the queue's rules are: it has a time to live, a

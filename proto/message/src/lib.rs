@@ -7,12 +7,14 @@
 mod bare;
 pub mod block;
 mod envelope;
+mod group;
 mod message;
 mod origin;
 mod varint;
 
 pub use bare::BareFormat;
 pub use envelope::{Annotations, EncodedEnvelope, Envelope, Format, Notify, ScheduleCommand, Sender};
+pub use group::{GROUP_HEADER, GroupKey, group_hash};
 pub use message::Message;
 pub use origin::{Origin, Producer, RemoteQueue};
 

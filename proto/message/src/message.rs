@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::block::Row;
 use crate::envelope::{EncodedEnvelope, Format};
 
 /// A published message, or a batch of messages that is stored as its publisher sent it. The fields are
@@ -28,6 +29,14 @@ impl Message {
     #[must_use]
     pub fn bare(exchange: Bytes, routing_key: Bytes, properties: Bytes, body: Bytes) -> Self {
         Self { exchange, routing_key, envelope: EncodedEnvelope::default(), properties, body }
+    }
+
+    /// Borrows its parts.
+    #[inline]
+    #[must_use]
+    pub fn row(&self) -> Row<'_> {
+        let Self { exchange, routing_key, envelope, properties, body } = self;
+        Row { exchange, routing_key, envelope: envelope.as_bytes(), properties, body }
     }
 
     /// The number of bytes that the message counts for in budgets, limits and statistics. The envelope is

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::Durability;
 
+use super::distribution::Distribution;
 use super::limits::{Limits, Overflow};
 use super::link::Link;
 use super::measure;
@@ -56,6 +57,7 @@ pub(super) struct Meaning {
     pub(super) prepared: Option<Prepared>,
     pub(super) delayed_retry: DelayedRetry,
     pub(super) keeps_dead_letters: bool,
+    pub(super) distribution: Distribution,
 }
 
 /// Keys that are accepted but change nothing, with the reason.
@@ -96,6 +98,9 @@ const ACTIVE: &[&str] = &[
     "delayed-retry-max",
     "delayed-retry-multiplier",
     "trace",
+    "message-groups",
+    "message-group-key",
+    "partitions",
     "alternate-exchange",
     "max-age",
     "federation-upstream",
@@ -134,6 +139,7 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     let limits = &mut meaning.limits;
     let mut leaders = None;
     let mut members = None;
+    let (mut message_groups, mut group_key, mut partitions) = (None, None, None);
     let mut unclean_after = None;
     let mut unclean_after_stop = None;
     let mut synchronization = Synchronization::default();
@@ -197,12 +203,10 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             "delayed-retry-min" => meaning.delayed_retry.min = Some(number(key, value)?),
             "delayed-retry-max" => meaning.delayed_retry.max = Some(number(key, value)?),
             "delayed-retry-multiplier" => meaning.delayed_retry.multiplier = Some(number(key, value)?),
-            "trace" => {
-                let Setting::Flag(trace) = value else {
-                    return Err(wrong(key, &format!("is {value}, expected true or false")));
-                };
-                meaning.trace = *trace;
-            }
+            "trace" => meaning.trace = flag(key, value)?,
+            "message-groups" => message_groups = Some(flag(key, value)?),
+            "message-group-key" => group_key = Some(text(key, value)?),
+            "partitions" => partitions = Some(number(key, value)?.cast_signed()),
             "alternate-exchange" => meaning.alternate_exchange = Some(text(key, value)?),
             "max-age" => {
                 let age = measure::age(&text(key, value)?);
@@ -244,6 +248,8 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     if meaning.delayed_retry.multiplier == Some(0) {
         return Err(wrong("delayed-retry-multiplier", "is 0, expected at least 1"));
     }
+    meaning.distribution = Distribution::new(message_groups, group_key.as_deref(), partitions)
+        .map_err(|(key, problem)| wrong(key, &problem))?;
     Ok(meaning)
 }
 
@@ -271,6 +277,13 @@ fn one_of(key: &str, value: &Setting, known: &[&str]) -> Result<(), PolicyError>
     }
     let known: Vec<String> = known.iter().map(|name| format!("{name:?}")).collect();
     Err(wrong(key, &format!("is {value}, expected {}", known.join(" or "))))
+}
+
+fn flag(key: &str, value: &Setting) -> Result<bool, PolicyError> {
+    match value {
+        Setting::Flag(flag) => Ok(*flag),
+        _ => Err(wrong(key, &format!("is {value}, expected true or false"))),
+    }
 }
 
 fn number(key: &str, value: &Setting) -> Result<u64, PolicyError> {

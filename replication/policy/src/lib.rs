@@ -12,6 +12,7 @@ use warren_replication::types::{Durability, Lag, Span};
 
 mod counts;
 mod definition;
+mod distribution;
 mod limits;
 mod link;
 pub mod measure;
@@ -24,6 +25,7 @@ mod to_definition;
 mod validate;
 
 pub use definition::{Definition, Setting, definition_keys, idle};
+pub use distribution::{Distribution, PARTITIONS};
 pub use limits::{Limits, Overflow};
 pub use link::{Link, RemoteSource};
 pub use prepared::{End, Prepared, PreparedSource};
@@ -32,6 +34,7 @@ pub use sites::{Credentials, MultiActiveSource, Scope, Site, Sites};
 pub use source::PolicySource;
 pub use stored::looks_around;
 pub use validate::PolicyError;
+pub use warren_message::GroupKey;
 
 /// A valid `[[policy]]` of the policy file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -70,6 +73,8 @@ pub struct Policy {
     pub delayed_retry: DelayedRetry,
     /// `dead-letter-strategy` is `at-least-once`.
     pub keeps_dead_letters: bool,
+    /// Message groups and partitions.
+    pub distribution: Distribution,
 }
 
 /// Which resources a policy applies to.

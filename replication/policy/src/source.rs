@@ -62,6 +62,15 @@ pub struct PolicySource {
     /// Makes its queues ones for prepared messages.
     #[serde(default)]
     pub prepared: Option<PreparedSource>,
+    /// Whether the messages of a group are delivered one at a time, in publish order.
+    #[serde(default)]
+    pub message_groups: Option<bool>,
+    /// `routing-key` or `header:NAME`.
+    #[serde(default)]
+    pub message_group_key: Option<String>,
+    /// The number of partitions of each queue.
+    #[serde(default)]
+    pub partitions: Option<i64>,
 }
 
 fn root() -> String {

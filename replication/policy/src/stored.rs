@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ApplyTo, DelayedRetry, Limits, Link, Mode, Policy, Prepared, Sites};
+use super::{ApplyTo, DelayedRetry, Distribution, Limits, Link, Mode, Policy, Prepared, Sites};
 
 /// The fields of the first version, in their order.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +45,8 @@ enum Further {
     DelayedRetry(DelayedRetry),
     /// Since version 8 of the catalog.
     KeepsDeadLetters,
+    /// Since version 8 of the catalog.
+    Distribution(Distribution),
 }
 
 impl From<Policy> for Stored {
@@ -57,6 +59,7 @@ impl From<Policy> for Stored {
             policy.prepared.map(Further::Prepared),
             (!policy.delayed_retry.is_empty()).then_some(Further::DelayedRetry(policy.delayed_retry)),
             policy.keeps_dead_letters.then_some(Further::KeepsDeadLetters),
+            (!policy.distribution.is_empty()).then_some(Further::Distribution(policy.distribution)),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -109,6 +112,7 @@ impl From<Stored> for Policy {
             prepared: None,
             delayed_retry: DelayedRetry::default(),
             keeps_dead_letters: false,
+            distribution: Distribution::default(),
         };
         for setting in further {
             match setting {
@@ -119,6 +123,7 @@ impl From<Stored> for Policy {
                 Further::Prepared(prepared) => policy.prepared = Some(prepared),
                 Further::DelayedRetry(pauses) => policy.delayed_retry = pauses,
                 Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
+                Further::Distribution(distribution) => policy.distribution = distribution,
             }
         }
         policy
@@ -138,7 +143,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
-            _ if self.keeps_dead_letters || self.operator && self.mode.is_some() => 8,
+            _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,
             _ if self.trace || self.prepared.is_some() => 3,
             Some(StoredLink::More(..)) => 1,

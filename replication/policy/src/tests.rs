@@ -9,6 +9,7 @@ use super::*;
 /// Just enough of a self-describing format to write policies in tests.
 #[derive(Clone)]
 enum Toml {
+    Flag(bool),
     Number(i64),
     Text(&'static str),
     List(Vec<Toml>),
@@ -19,6 +20,7 @@ impl<'de> Deserializer<'de> for Toml {
     type Error = Error;
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self {
+            Self::Flag(flag) => visitor.visit_bool(flag),
             Self::Number(n) => visitor.visit_i64(n),
             Self::Text(text) => visitor.visit_str(text),
             Self::List(items) => visitor.visit_seq(SeqDeserializer::new(items.into_iter())),
@@ -379,5 +381,26 @@ fn queues_for_prepared_messages_lose_none() {
     ] {
         let error = read(entries).unwrap_err();
         assert!(error.contains(expected), "{error:?} does not say {expected:?}");
+    }
+}
+
+#[test]
+fn groups_and_partitions_are_validated_and_stored() {
+    use Toml::{Flag, Number, Table, Text};
+    let groups = || ("message-groups", Flag(true));
+    let policy = read(vec![groups(), ("message-group-key", Text("routing-key")), ("partitions", Number(256))]).unwrap();
+    assert_eq!((policy.distribution.enabled_key(), policy.version()), (Some(GroupKey::RoutingKey), 8));
+    assert_eq!(Policy::from(stored::Stored::from(policy.clone())), policy);
+    let prepared = Table(vec![("exchange", Text("x")), ("check-queue", Text("c"))]);
+    for (entries, problem) in [
+        (vec![("partitions", Number(0))], "`partitions`: is 0, expected 1 to 256"),
+        (vec![("partitions", Number(257))], "`partitions`: is 257"),
+        (vec![("message-group-key", Text("tenant"))], "`message-group-key`: is \"tenant\""),
+        (vec![groups(), ("apply-to", Text("streams"))], "applies only to classic and quorum queues"),
+        (vec![groups(), ("operator", Flag(true))], "an operator policy can only"),
+        (vec![groups(), ("prepared", prepared)], "cannot be combined with `prepared`"),
+    ] {
+        let error = read(entries).unwrap_err();
+        assert!(error.contains(problem), "{error}");
     }
 }

@@ -61,6 +61,7 @@ impl Policy {
         if let Some((key, name)) = link {
             set(key, text(name));
         }
+        self.distribution.listed().for_each(|(key, value)| set(key, value));
         if self.trace {
             set("trace", Setting::Flag(true));
         }
@@ -127,6 +128,9 @@ mod tests {
             multi_active: None,
             alternate_exchange: None,
             prepared: None,
+            message_groups: None,
+            message_group_key: None,
+            partitions: None,
         };
         Policy::try_from(source).unwrap()
     }
@@ -140,6 +144,11 @@ mod tests {
                 ("ha-mode", text("all")),
                 ("ha-promote-on-failure", text("always")),
                 ("max-length", Setting::Number(5)),
+            ],
+            vec![
+                ("message-groups", Setting::Flag(true)),
+                ("message-group-key", text("header:tenant")),
+                ("partitions", Setting::Number(8)),
             ],
             vec![("dead-letter-strategy", text("at-least-once"))],
             vec![("federation-upstream-set", text("all")), ("alternate-exchange", text("x"))],

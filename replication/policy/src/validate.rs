@@ -3,6 +3,7 @@
 use warren_replication::types::Lag;
 
 use super::definition::{self, Definition, Meaning};
+use super::distribution::Distribution;
 use super::limits::{Limits, LimitsSource, Millis};
 use super::link::{Link, RemoteSource};
 use super::prepared::{self, Prepared, PreparedSource};
@@ -58,6 +59,13 @@ impl TryFrom<PolicySource> for Policy {
         }
         let own = source.mode.is_some() || source.limits.is_some() || source.alternate_exchange.is_some();
         let own = own || source.trace || source.prepared.is_some();
+        let distribution =
+            Distribution::new(source.message_groups, source.message_group_key.as_deref(), source.partitions)
+                .map_err(|(key, problem)| PolicyError::Invalid { key, problem })?;
+        let has_definition = source.definition.is_some();
+        if let Some((key, _)) = distribution.listed().next().filter(|_| has_definition) {
+            return invalid(key, "cannot be combined with `definition`: move the key into the definition");
+        }
         let says_nothing = source.definition.as_ref().is_none_or(Definition::is_empty);
         let meaning = match source.definition {
             Some(_) if own => {
@@ -98,11 +106,18 @@ impl TryFrom<PolicySource> for Policy {
                     trace: source.trace,
                     prepared,
                     delayed_retry,
+                    distribution,
                     keeps_dead_letters: limits.keeps_dead_letters(),
                     limits: limits.into(),
                 }
             }
         };
+        meaning.distribution.check(&meaning, source.apply_to.into()).map_err(
+            |(key, problem)| match has_definition {
+                true => PolicyError::Definition { key: key.to_owned(), problem },
+                false => PolicyError::Invalid { key, problem },
+            },
+        )?;
         let mode = meaning.mode.clone().filter(|mode| !matches!(mode, Mode::Mirror(_)));
         if source.operator && (Meaning { limits: Limits::default(), mode, ..meaning.clone() }) != Meaning::default() {
             return invalid("operator", "an operator policy can only set limits and mirroring");
@@ -127,6 +142,7 @@ impl TryFrom<PolicySource> for Policy {
             prepared: meaning.prepared,
             delayed_retry: meaning.delayed_retry,
             keeps_dead_letters: meaning.keeps_dead_letters,
+            distribution: meaning.distribution,
         })
     }
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_message::GroupKey;
 
 use crate::retry::Retry;
 
@@ -32,6 +33,11 @@ pub struct Rules {
     /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three
     /// deliveries.
     pub two_priorities: bool,
+    /// `x-message-groups`, with the part of a message that names its group. A message is delivered only when
+    /// all earlier messages of its group have left the queue.
+    pub groups: Option<GroupKey>,
+    /// No message that has a group is delivered. Has no effect without [`Self::groups`].
+    pub hold_groups: bool,
     /// `x-single-active-consumer`.
     pub single_active: bool,
     /// A consumer with a higher priority replaces the single active consumer, as in a quorum queue.

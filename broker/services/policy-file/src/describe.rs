@@ -58,6 +58,7 @@ fn definition(policy: &Policy) -> Vec<String> {
     definition.extend(policy.max_age.map(|age| format!("max-age {age} ms")));
     definition.extend(policy.consumer_timeout.map(|timeout| format!("consumer-timeout {timeout} ms")));
     definition.extend(policy.delayed_retry.listed().map(|(key, value)| format!("{key} {value}")));
+    definition.extend(policy.distribution.listed().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.trace.then(|| "messages are traced".to_owned()));
     definition.extend(policy.prepared.as_ref().map(Prepared::explain));
     definition

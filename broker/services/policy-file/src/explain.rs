@@ -2,7 +2,7 @@
 
 use warren_catalog::policies::Policies;
 use warren_catalog::{Pattern, Queue};
-use warren_policy::{Clients, DelayedRetry, FailBack, Link, Plan, Policy, QueueType};
+use warren_policy::{Clients, DelayedRetry, FailBack, GroupKey, Link, Plan, Policy, QueueType};
 
 use warren_http_client::model::Explanation;
 
@@ -16,6 +16,12 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     }
     let mut plan = in_words(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
     plan.extend(winner.and_then(|policy| pauses(&policy.delayed_retry)));
+    plan.extend(
+        winner
+            .filter(|_| kind != QueueType::Stream)
+            .and_then(|policy| policy.distribution.enabled_key())
+            .map(|key| groups(&key, None)),
+    );
     if let Some(policy) = policies.of_exchange(vhost, queue) {
         let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
         let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
@@ -40,7 +46,14 @@ pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
     let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
     let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
     plan.extend(pauses(&policies.delayed_retry(queue)));
+    plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
+}
+
+/// The effect of message groups, as a further sentence.
+fn groups(key: &GroupKey, link: Option<&Link>) -> String {
+    let sites = if matches!(link, Some(Link::Sites(_))) { ", and only at the site that received them" } else { "" };
+    format!(" Messages with the same {key} are delivered one at a time, in publish order{sites}.")
 }
 
 /// How long returned messages rest, as a further sentence.

@@ -110,6 +110,57 @@ fn pauses_come_from_the_queue_and_its_policy() {
 }
 
 #[test]
+fn arguments_for_groups_and_partitions_need_version_eight_and_valid_values() {
+    let with = |key: &str, value: Value| {
+        let mut declare = durable("q");
+        declare.arguments.insert(key.into(), value);
+        declare
+    };
+    let mut world = World::of(3);
+    let grouped = with("x-message-groups", Value::Bool(true));
+    assert!(world.state.check_distribution_support(&grouped).is_err());
+    world.ok(Command::RaiseVersion { to: 8 });
+    assert!(world.state.check_distribution_support(&grouped).is_ok());
+    let mut stream = grouped.clone();
+    stream.arguments.insert("x-queue-type".into(), Value::text("stream"));
+    for (declare, fault) in [
+        (with("x-message-groups", Value::text("true")), "{unacceptable_type,longstr}"),
+        (with("x-partitions", Value::I32(0)), "{value_zero,0}"),
+        (with("x-partitions", Value::I32(257)), "{max_value_exceeded,257}"),
+        (stream, "rabbit_stream_queue"),
+    ] {
+        let text = world.refused(Command::DeclareQueue(declare));
+        assert!(text.ends_with(fault), "{text}");
+    }
+    world.declare(grouped);
+    assert!(world.refused(Command::DeclareQueue(durable("q"))).contains("inequivalent arg 'x-message-groups'"));
+}
+
+#[test]
+fn the_argument_decides_about_groups_and_a_policy_raises_partitions() {
+    use warren_policy::{Distribution, GroupKey};
+    let mut world = World::of(3);
+    world.ok(Command::RaiseVersion { to: 8 });
+    let mut declare = durable("own");
+    declare.arguments.insert("x-message-groups".into(), Value::Bool(false));
+    let (own, plain) = (world.declare(declare), world.declare(durable("plain")));
+    let distribution =
+        Distribution { message_groups: Some(true), group_key: Some(GroupKey::RoutingKey), partitions: None };
+    let policy = Policy { distribution, ..policy("p", "", 0, Replicas::Count(3), MinInSync::Majority) };
+    assert_eq!(policy.version(), 8);
+    world.ok(Command::ApplyPolicies { revision: 1, policies: vec![policy.clone()] });
+    let keys = [own, plain].map(|id| world.state.policies().message_groups(world.queue(id)));
+    assert_eq!(keys, [None, Some(GroupKey::RoutingKey)]);
+    let distribution = Distribution { partitions: Some(4), ..Distribution::default() };
+    let policies = crate::policies::Policies::new(1, vec![Policy { distribution, ..policy }]);
+    let declared = |count| [("x-partitions".to_owned(), Value::I32(count))].into();
+    assert_eq!(
+        [2, 8].map(|count| policies.distribution_for("/", "q", &declared(count)).partitions),
+        [Some(4), Some(8)]
+    );
+}
+
+#[test]
 fn a_stored_index_is_not_believed() {
     let mut world = World::of(3);
     world.declare(durable("q"));

@@ -1,12 +1,13 @@
 //! Derives a message's envelope from its properties.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, Value};
-use warren_message::{Annotations, Envelope, Notify};
+use warren_message::{Annotations, Envelope, GROUP_HEADER, Notify};
 
 use super::{delay, mark, notify, schedule};
 
-pub(super) const GROUP: &str = "x-group-id";
 pub(super) const FILTER_VALUE: &str = "x-stream-filter-value";
 
 /// The envelope of a message with these properties. Invalid values count as missing; channels refuse them
@@ -15,16 +16,41 @@ pub(super) const FILTER_VALUE: &str = "x-stream-filter-value";
 pub fn envelope(properties: &Bytes) -> Envelope {
     let Ok(parsed) = Properties::parse(properties) else { return Envelope::default() };
     // Most headers are the application's own, so one pass decides whether any lookup is needed.
-    let headers = parsed.headers().filter(|headers| headers.iter().any(|(name, _)| name.starts_with(b"x-")));
+    let (headers, mut has_group, mut has_annotations) = (parsed.headers(), false, false);
+    for name in headers.iter().flat_map(FieldTable::names).filter(|name| name.starts_with(b"x-")) {
+        *(if name == GROUP_HEADER.as_bytes() { &mut has_group } else { &mut has_annotations }) = true;
+    }
+    let group = has_group.then(|| header(properties, GROUP_HEADER)).flatten().map(|group| match group {
+        Cow::Borrowed(text) => properties.slice_ref(text),
+        Cow::Owned(digits) => digits.into(),
+    });
+    let headers = headers.filter(|_| has_annotations);
     Envelope {
         ttl: parsed.expiration().and_then(|ttl| std::str::from_utf8(&ttl).ok()?.parse().ok()),
         priority: parsed.priority().unwrap_or(0),
         id: parsed.message_id(),
-        group: headers.as_ref().and_then(|headers| string(headers, GROUP)),
+        group,
         timestamp: parsed.timestamp(),
         annotations: headers.map(|headers| annotations(&parsed, &headers)).unwrap_or_default(),
         ..Envelope::default()
     }
+}
+
+/// The string in a header, or the decimal digits of its integer.
+pub(super) fn header<'a>(properties: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>> {
+    let (kind, value) = warren_amqp::encoded_header(properties, name)?.split_first()?;
+    let number: i64 = match (kind, value) {
+        (b'S' | b'x', _) => return value.get(4..).map(Cow::Borrowed),
+        (b'b', &[byte]) => byte.cast_signed().into(),
+        (b'B', &[byte]) => byte.into(),
+        (b's', _) => i16::from_be_bytes(value.try_into().ok()?).into(),
+        (b'u', _) => u16::from_be_bytes(value.try_into().ok()?).into(),
+        (b'I', _) => i32::from_be_bytes(value.try_into().ok()?).into(),
+        (b'i', _) => u32::from_be_bytes(value.try_into().ok()?).into(),
+        (b'l' | b'L', _) => i64::from_be_bytes(value.try_into().ok()?),
+        _ => return None,
+    };
+    Some(Cow::Owned(number.to_string().into_bytes()))
 }
 
 fn annotations(properties: &Properties, headers: &FieldTable) -> Annotations {
@@ -64,9 +90,28 @@ fn deduplication_value(value: Value) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use warren_amqp::PropertiesBuilder;
-    use warren_message::ScheduleCommand;
+    use warren_message::{GroupKey, Message, ScheduleCommand, group_hash};
 
     use super::*;
+    use crate::amqp091::BARE;
+
+    #[test]
+    fn bare_and_sealed_messages_have_the_same_group() {
+        let integers = [Value::I8(7), Value::U8(7), Value::I16(7), Value::U16(7), Value::I32(7), Value::U32(7)];
+        let named = integers.into_iter().chain([Value::I64(7), Value::from("7")]).map(|value| (value, Some("7")));
+        let others = [(Value::I16(-7), Some("-7")), (Value::from(""), None), (Value::Bool(true), None)];
+        for (value, name) in named.chain(others) {
+            let headers = FieldTable::from([("tenant", value.clone()), (GROUP_HEADER, value)]);
+            let properties = PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode();
+            let bare = Message::bare("x".into(), name.unwrap_or_default().into(), properties, Bytes::new());
+            let sealed = Message { envelope: envelope(&bare.properties).encode(), ..bare.clone() };
+            for key in [GroupKey::Id, GroupKey::Header("tenant".into()), GroupKey::RoutingKey] {
+                let hashes = [&bare, &sealed].map(|message| BARE.group_hash(&key, message));
+                assert_eq!(hashes, [name.map(|name| group_hash(name.as_bytes())); 2], "{key} {name:?}");
+            }
+            assert_eq!(BARE.group_hash(&GroupKey::Header("other".into()), &sealed), None);
+        }
+    }
 
     #[test]
     fn headers_become_annotations_and_notifications_need_the_mark() {

@@ -9,13 +9,17 @@ pub mod schedule;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_message::{BareFormat, EncodedEnvelope, Format, Message};
+use warren_message::{BareFormat, EncodedEnvelope, Format, GROUP_HEADER, Message};
 
 pub use envelope::envelope;
 
 /// Reads bare messages for the engine.
-pub const BARE: BareFormat =
-    BareFormat { envelope, take_sequence: origin::take_sequence, take_position: origin::take_position };
+pub const BARE: BareFormat = BareFormat {
+    envelope,
+    header: envelope::header,
+    take_sequence: origin::take_sequence,
+    take_position: origin::take_position,
+};
 
 /// The longest exchange name, routing key and message ID, in bytes.
 const SHORT: usize = u8::MAX as usize;
@@ -46,7 +50,7 @@ fn translate(message: &mut Message) {
     let own = warren_amqp::Properties::parse(&message.properties).ok().filter(|_| envelope.format == Format::AMQP_091);
     let mut builder = own.map(|own| own.to_builder()).unwrap_or_else(|| {
         let (id, long_id) = (envelope.id.clone(), envelope.id.filter(|id| id.len() > SHORT));
-        added.extend(envelope.group.map(|group| (envelope::GROUP, group)));
+        added.extend(envelope.group.map(|group| (GROUP_HEADER, group)));
         added.extend(envelope.annotations.filter_value.map(|value| (envelope::FILTER_VALUE, value)));
         added.extend(long_id.map(|id| ("x-message-id", id)));
         PropertiesBuilder {
