@@ -2,9 +2,11 @@
 //! disks, clocks and Raft around them. Everything that happens is an event in one queue, ordered
 //! by time. All randomness comes from the seed.
 
+mod drain;
 mod faults;
 mod links;
 mod membership;
+mod setup;
 mod sites;
 mod turns;
 
@@ -12,8 +14,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use warren_policy::Policy;
-use warren_queue_messages::{QueueMessage, ReadFrom};
-use warren_replication::replica::Replica;
+use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Epoch, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Effects, Input, Local};
 use warren_shard::{Settings, Shard};
@@ -26,8 +27,7 @@ use crate::net::Net;
 use crate::oracle::Oracle;
 use crate::rng::Rng;
 use crate::runner::Case;
-use crate::sites::{Link, Reach, SITES};
-use crate::streams::{self, Reader};
+use crate::sites::Reach;
 
 const MS: u64 = 1_000;
 
@@ -204,126 +204,6 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A world that notes what happens.
-    pub(crate) fn telling(case: &Case) -> Self {
-        let mut world = Self::new(case);
-        world.telling = true;
-        world
-    }
-
-    pub(crate) fn new(case: &Case) -> Self {
-        let mutation = case.mutation;
-        let mut rng = Rng::new(case.seed);
-        let founders = if rng.percent(20) { 5 } else { 3 };
-        // Another node may join later.
-        let count = founders + usize::from(rng.percent(20));
-        let nodes = (0..count)
-            .map(|index| Node {
-                incarnation: 100 + index as u64,
-                boot: 0,
-                life: 0,
-                alive: false,
-                joined: index < founders,
-                up: None,
-                disk: Disk::default(),
-                // The clocks' rates differ by at most ρ = 1 %, and their offsets by much.
-                clock: (rng.between(1, 1_000_000_000), rng.between(996, 1_004)),
-                skew: rng.between(0, 200),
-                frozen_until: 0,
-                slow_disk_until: 0,
-                slow_catalog_until: 0,
-                suspects: BTreeMap::new(),
-            })
-            .collect();
-        let mut settings = Settings {
-            watermark_ahead: rng.pick(&[4, 16, 64]).unwrap_or(4),
-            queue_cache: rng.pick(&[256, 2_048, 65_536]).unwrap_or(256),
-            shard_cache: rng.pick(&[512, 4_096, 65_536]).unwrap_or(512),
-            read_bytes: rng.pick(&[128, 1_024]).unwrap_or(128),
-            resend_bytes: rng.pick(&[64, 4_096]).unwrap_or(64),
-            confirm_timeout: 8_000 * MS,
-            window: warren_queue::Window { messages: 8, bytes: 600 },
-            transfer_messages: rng.pick(&[2, 10, 1_000]).unwrap_or(2),
-            transfer_bytes: rng.pick(&[100, 1 << 20]).unwrap_or(100),
-            drain_timeout: rng.pick(&[5 * MS, 50 * MS, 5_000 * MS]).unwrap_or(MS),
-            sleep_after: 0,
-            ..Settings::new(warren_convert::amqp091::BARE)
-        };
-        settings.replica.window_bytes = rng.pick(&[512, 8_192, 1 << 20]).unwrap_or(512);
-        settings.replica.catch_up_bytes = settings.replica.window_bytes / 4;
-        settings.replica.catch_up_percent = 200;
-        settings.replica.tail_bytes = rng.pick(&[256, 4_096, 1 << 20]).unwrap_or(256);
-        settings.replica.batch_bytes = rng.pick(&[256, 4_096]).unwrap_or(256);
-        settings.replica.read_bytes = settings.replica.batch_bytes;
-        settings.replica.entry_bytes = rng.pick(&[256, 65_536]).unwrap_or(256);
-        settings.replica.checkpoint_bytes = rng.pick(&[2_048, 1 << 20]).unwrap_or(2_048);
-        settings.replica.checkpoint_entries = rng.pick(&[8, 64, 4_096]).unwrap_or(8);
-        settings.replica.disk_stall_timeout = rng.pick(&[300, 1_000, 5_000]).unwrap_or(300) * MS;
-        settings.replica.gather_bytes = if case.is_prompt { 0 } else { 300 };
-        settings.replica.compaction_bytes = rng.pick(&[512, 4_096, 32 << 20]).unwrap_or(512);
-        match mutation {
-            Some(Mutation::NoLeaseWait) => settings.lease = 0,
-            Some(Mutation::NoGrace) => settings.reattach_grace = 0,
-            _ => {}
-        }
-        let detect = rng.pick(&[150, 300, 500]).unwrap_or(500) * MS;
-        let mut world = Self {
-            rng,
-            now: 0,
-            next: 0,
-            agenda: BinaryHeap::new(),
-            postponed: BTreeSet::new(),
-            events: Vec::new(),
-            free: Vec::new(),
-            nodes,
-            net: Net::new(count),
-            catalog: Catalog::new(case.is_lossy(), case.is_memory()),
-            clients: Vec::new(),
-            oracle: Oracle::default(),
-            settings,
-            mutation,
-            calm: false,
-            detect,
-            faults_until: 0,
-            faults: 0,
-            lost: BTreeMap::new(),
-            before: None,
-            case: case.clone(),
-            turns: 0,
-            handovers: 0,
-            trace: VecDeque::new(),
-            tracing: std::env::var_os("WARREN_TRACE").is_some(),
-            telling: false,
-        };
-        world.begin(count);
-        world
-    }
-
-    fn begin(&mut self, count: usize) {
-        for queue in (1..=3).map(QueueId) {
-            if self.rng.percent(25) {
-                let rules = streams::rules(&mut self.rng);
-                self.oracle.declare(queue, &rules);
-                self.catalog.rules.insert(queue, rules);
-            } else {
-                let rules = crate::rules::any(&mut self.rng);
-                self.oracle.declare(queue, &rules);
-                self.catalog.rules.insert(queue, rules);
-            }
-        }
-        self.faults_until = self.rng.between(2_000, 5_000) * MS;
-        for index in 0..count {
-            self.nodes[index].alive = true;
-            let late = if self.nodes[index].joined { 0 } else { self.rng.between(200, 4_000) * MS };
-            self.at(late, index, Event::Boot);
-        }
-        for (a, b) in self.net.pairs() {
-            self.at(MS, a, Event::Connect { peer: b });
-        }
-        self.at(50 * MS, 0, Event::Controller);
-        self.at(300 * MS, 0, Event::Fault);
-    }
-
     fn declare(&mut self) {
         self.change_policy();
         let live: Vec<Process> = self.nodes.iter().filter_map(|node| Some(node.up.as_ref()?.process)).collect();
@@ -556,80 +436,5 @@ impl World {
         if self.nodes[node].disk.unsynced() > 0 {
             self.sync_soon(node);
         }
-    }
-
-    /// Adds one more consumer for each queue, on some node that is up.
-    fn drainers(&mut self) {
-        let up: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].up.is_some()).collect();
-        for queue in self.catalog.queues.keys().copied().collect::<Vec<_>>() {
-            if self.oracle.rules(queue).kind == warren_queue::Kind::Delayed {
-                continue;
-            }
-            let Some(node) = self.rng.pick(&up) else { return };
-            let Some(process) = self.nodes[node].up.as_ref().map(|up| up.process) else { return };
-            let index = self.clients.len();
-            let mut client = Client::drain(index, node, process, queue);
-            if self.catalog.is_stream(queue) {
-                client.kind = Kind::Reader(Reader::new(20, ReadFrom::First));
-            }
-            self.clients.push(Some(client));
-            self.at(10 * MS, node, Event::Client(index));
-            let sites = if self.catalog.is_stream(queue) { &[] } else { &SITES[..] };
-            for &site in sites {
-                let index = self.clients.len();
-                self.clients.push(Some(Client::link(index, node, process, queue, Link::new(site, 50))));
-                self.at(10 * MS, node, Event::Client(index));
-            }
-        }
-    }
-
-    /// Whether every queue serves, is fully redundant and empty again (promise 10).
-    fn is_drained(&mut self) -> Result<(), String> {
-        if self.nodes.iter().any(|node| node.up.is_none()) {
-            return Err("a node is not up".to_owned());
-        }
-        if !self.clients.iter().flatten().any(|client| !matches!(&client.kind, Kind::Publisher { .. })) {
-            self.drainers();
-        }
-        for (index, client) in self.clients.iter().enumerate() {
-            if client.as_ref().is_some_and(|client| !client.is_done()) {
-                return Err(format!("client {index} still waits: {client:?}"));
-            }
-        }
-        for (queue, assignment) in &self.catalog.queues {
-            let copies = assignment.isr.len() + assignment.trailing.len();
-            if copies != assignment.replicas.len() || !self.catalog.is_settled(*queue) {
-                return Err(format!("{queue:?} is short: {assignment:?}"));
-            }
-            let leading = self.nodes.iter().filter_map(|node| {
-                node.up.as_ref().and_then(|up| up.shard.replica(*queue)).filter(|replica| replica.is_leading())
-            });
-            let leading: Vec<&Replica> = leading.collect();
-            let [leader] = leading.as_slice() else {
-                return Err(format!("{queue:?} has {} leaders", leading.len()));
-            };
-            if leader.commit() < leader.last().index {
-                return Err(format!("{queue:?} has yet to commit its log"));
-            }
-            if self.catalog.is_stream(*queue) {
-                let end = leader.queue_state().live().last().map_or(0, |last| last + 1);
-                let late = self.clients.iter().flatten().find(|client| match &client.kind {
-                    Kind::Reader(reader) => client.queue() == *queue && !reader.has_read(end),
-                    _ => false,
-                });
-                if let Some(late) = late {
-                    return Err(format!("{queue:?} has messages up to {end}, and {late:?} not"));
-                }
-                continue;
-            }
-            if !leader.queue_state().live().is_empty() {
-                let live: Vec<_> = leader.queue_state().live().iter().collect();
-                return Err(format!(
-                    "{queue:?} is not empty: {live:?}, watermark {:?}",
-                    leader.queue_state().watermark()
-                ));
-            }
-        }
-        Ok(())
     }
 }

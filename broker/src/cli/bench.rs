@@ -11,6 +11,7 @@ use warren_config::Period;
 use warren_load::{Extent, Mover, MoverPlan, Quantiles, Report, STAMP_SIZE, Topology, Workload};
 use warren_replication::plural;
 
+use super::error::ValueError;
 use super::{CliError, client, output};
 
 /// What to measure.
@@ -230,25 +231,25 @@ fn show(args: &Args, report: &Report) -> Result<(), CliError> {
 }
 
 /// Parses `from=to`.
-fn queues(text: &str) -> Result<(String, String), String> {
+fn queues(text: &str) -> Result<(String, String), ValueError> {
     match text.split_once('=') {
         Some((from, to)) if !from.is_empty() && !to.is_empty() => Ok((from.to_owned(), to.to_owned())),
-        _ => Err("expected FROM=TO".to_owned()),
+        _ => Err(ValueError::Expected("FROM=TO")),
     }
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn rate(text: &str) -> Result<f64, ValueError> {
     match text.replace('_', "").parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate > 0.0 => Ok(rate),
-        _ => Err("expected a number above 0".to_owned()),
+        _ => Err(ValueError::Expected("a number above 0")),
     }
 }
 
 /// Parses `name=value`. Numbers and booleans are sent as such.
-fn argument(text: &str) -> Result<(String, Value), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+fn argument(text: &str) -> Result<(String, Value), ValueError> {
+    let (name, value) = text.split_once('=').ok_or(ValueError::Expected("NAME=VALUE"))?;
     if name.is_empty() || name.len() > 255 {
-        return Err("the name must be 1 to 255 bytes long".to_owned());
+        return Err(ValueError::Expected("a name of 1 to 255 bytes"));
     }
     let value = match value.parse::<i64>() {
         Ok(number) => Value::I64(number),

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use warren_config::Secret;
 use warren_http_client as client;
 
+use super::error::ValueError;
+
 pub use warren_http_client::{Client, ClientError, encode};
 
 /// Which node to ask, and as whom.
@@ -44,13 +46,13 @@ impl Target {
 }
 
 /// Reads the file that an argument names.
-pub(super) fn secret_file(file: &str) -> Result<Secret, String> {
-    Secret::read(Path::new(file)).map_err(|error| error.to_string())
+pub(super) fn secret_file(file: &str) -> Result<Secret, ValueError> {
+    Ok(Secret::read(Path::new(file))?)
 }
 
 /// An argument that may hold a password. `@FILE` stands for what is in the file, since others can see
 /// the arguments of processes.
-pub(super) fn text_or_file(argument: &str) -> Result<String, String> {
+pub(super) fn text_or_file(argument: &str) -> Result<String, ValueError> {
     match argument.strip_prefix('@') {
         Some(file) => secret_file(file).map(|text| text.expose().to_owned()),
         None => Ok(argument.to_owned()),
@@ -58,8 +60,8 @@ pub(super) fn text_or_file(argument: &str) -> Result<String, String> {
 }
 
 /// The same for a URI.
-pub(super) fn uri(argument: &str) -> Result<warren_amqp::uri::Uri, String> {
-    text_or_file(argument)?.parse().map_err(|error: warren_amqp::uri::UriError| error.to_string())
+pub(super) fn uri(argument: &str) -> Result<warren_amqp::uri::Uri, ValueError> {
+    Ok(text_or_file(argument)?.parse()?)
 }
 
 /// What to do, and whom to ask for it: the shape of every command that manages

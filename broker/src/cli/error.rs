@@ -8,6 +8,23 @@ use warren_local_cluster::ClusterError;
 
 use super::client::ClientError;
 
+/// Why the value of an argument is invalid. Clap adds the argument's name and the value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    /// The value does not have this form.
+    #[error("expected {0}")]
+    Expected(&'static str),
+    /// The file that the value names cannot be read.
+    #[error(transparent)]
+    File(#[from] SourceError),
+    /// The value is not an AMQP URI.
+    #[error(transparent)]
+    Uri(#[from] warren_amqp::uri::UriError),
+    /// The value is not JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
 /// Why a command did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {

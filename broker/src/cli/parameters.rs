@@ -8,6 +8,7 @@ use serde_json::Value;
 use warren_http_client::model::{ParameterRow, ParameterValue};
 
 use super::client::{Client, Target, encode, text_or_file};
+use super::error::ValueError;
 use super::{CliError, output};
 
 /// What to do with runtime parameters.
@@ -58,8 +59,8 @@ struct Which {
     vhost: String,
 }
 
-fn json(argument: &str) -> Result<Value, String> {
-    serde_json::from_str(&text_or_file(argument)?).map_err(|error| error.to_string())
+fn json(argument: &str) -> Result<Value, ValueError> {
+    Ok(serde_json::from_str(&text_or_file(argument)?)?)
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {

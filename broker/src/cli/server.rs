@@ -7,6 +7,7 @@ use std::time::Duration;
 use warren_broker::restart;
 use warren_config::{Config, load};
 
+use super::error::ValueError;
 use super::{CliError, output};
 use crate::telemetry;
 
@@ -39,10 +40,10 @@ impl Settings {
 }
 
 /// Parses `section.option=value`.
-pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_setting(text: &str) -> Result<(String, String), ValueError> {
     match text.split_once('=') {
         Some((key, value)) if key.contains('.') => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        _ => Err("expected section.option=value".to_owned()),
+        _ => Err(ValueError::Expected("section.option=value")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 pub mod model;
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl ClientError {
 #[derive(Debug)]
 pub struct Client {
     /// `Err` holds the TLS setup error, which every request then reports.
-    agent: Result<Agent, String>,
+    agent: io::Result<Agent>,
     base: String,
     authorization: Secret,
 }
@@ -112,7 +112,7 @@ impl Client {
             true => warren_tls::https(target.authorities.as_deref()).map(|tls| config.tls_config(tls)),
             false => Ok(config),
         };
-        let agent = agent.map(|config| config.build().new_agent()).map_err(|error| error.to_string());
+        let agent = agent.map(|config| config.build().new_agent());
         let secret = STANDARD.encode(format!("{}:{}", target.username, target.password.expose()));
         Self { agent, base, authorization: format!("Basic {secret}").into() }
     }

@@ -4,7 +4,17 @@ use crate::log::{Log, Pending};
 use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
 use crate::replica::Replica;
-use crate::types::Offset;
+use crate::types::{Index, Offset};
+
+/// An invariant of a replica that does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invariant violated: {rule}; base {base}, applied {applied}, last {last}")]
+pub struct Violation {
+    rule: &'static str,
+    base: Index,
+    applied: Index,
+    last: Index,
+}
 
 impl Replica {
     /// Checks the invariants of the replica. The simulators do so after every step, and so does a
@@ -12,7 +22,7 @@ impl Replica {
     ///
     /// # Errors
     /// The first invariant that does not hold.
-    pub fn check_invariants(&self) -> Result<(), String> {
+    pub fn check_invariants(&self) -> Result<(), Violation> {
         let state = &self.state;
         let (log, queue) = (&state.log, &state.queue_state);
         let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
@@ -23,7 +33,7 @@ impl Replica {
             (queue.next_offset() <= log.next_offset(), "no offset is given out twice"),
         ];
         let broken = rules.into_iter().chain(log.rules()).chain(queue.rules()).find(|(holds, _)| !holds);
-        broken.map_or(Ok(()), |(_, rule)| Err(format!("broken: {rule}; base {base}, applied {applied}, last {last}")))
+        broken.map_or(Ok(()), |(_, rule)| Err(Violation { rule, base, applied, last }))
     }
 }
 

@@ -47,6 +47,7 @@ mod trail;
 pub mod types;
 
 pub use checkpoint::CheckpointError;
+pub use invariants::Violation;
 pub use plural::plural;
 pub use recovery::Recovery;
 pub use replica::Replica;

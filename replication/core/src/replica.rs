@@ -1,7 +1,8 @@
 //! One replica of one queue. It passes each event to its present role, leader or mirror, and
 //! changes the role when the applied catalog or a newer epoch asks for it.
 
-use std::ops::Range;
+mod inspect;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,50 +13,14 @@ use crate::leader::{Leader, Unfit};
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Broken, Mirror};
 use crate::mutation::{self, Mutation};
-use crate::queue_state::QueueState;
 use crate::record;
 use crate::recovery::Recovery;
 use crate::replica_state::ReplicaState;
 use crate::settings::Settings;
 use crate::step::{Action, Event, Proposal};
-use crate::types::{
-    Assignment, Clock, Damage, Durability, Epoch, Index, Lag, LogEnd, Moment, NodeId, Offset, Position, Process,
-    Version,
-};
+use crate::types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version};
 
-/// What a mirror is doing, as its leader sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum MirrorState {
-    /// Not in contact.
-    Unreachable,
-    /// It waits until an operator allows a new copy (§5.3).
-    Waiting,
-    /// The leader looks for the last entry that both logs share.
-    Comparing,
-    /// A checkpoint replaces its copy.
-    Installing,
-    /// It receives the entries that it lacks.
-    CatchingUp,
-    /// It has all entries.
-    Current,
-}
-
-/// A mirror as its leader sees it, for status.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct MirrorStatus {
-    /// Which node.
-    pub node: NodeId,
-    /// Its durable index as reported in this epoch.
-    pub durable: Option<Index>,
-    /// Whether the applied catalog has it in the in-sync set.
-    pub in_sync: bool,
-    /// What it is doing.
-    pub state: MirrorState,
-    /// For how long (µs) the oldest entry that it has not confirmed has been waiting.
-    pub behind: u64,
-    /// How far it is behind what was confirmed to publishers, if its plan allows that (§4.2).
-    pub lag: Option<Lag>,
-}
+pub use inspect::{MirrorState, MirrorStatus};
 
 /// A replica, which leads or mirrors as the applied catalog says. Its inputs and outputs are
 /// described in [`crate::step`], and so are the duties of its driver.
@@ -174,6 +139,12 @@ impl Replica {
             Role::Leader(leader) => leader.due(),
             Role::Mirror(_) => None,
         }
+    }
+
+    /// Gives back memory that only a busy replica needs. Nothing else changes.
+    pub fn rest(&mut self) {
+        self.state.log.rest();
+        self.state.disk.rest();
     }
 
     fn at(&mut self, clock: Clock) -> Moment {
@@ -421,190 +392,5 @@ impl Replica {
                 }
             }
         }
-    }
-
-    /// Whether this process leads the queue.
-    #[must_use]
-    pub fn is_leading(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
-    }
-
-    /// The assignment in the applied catalog.
-    #[must_use]
-    pub fn assignment(&self) -> Option<&Arc<Assignment>> {
-        self.state.assignment.as_ref()
-    }
-
-    /// The offset after its last message, if the copy is whole and ends before this epoch. It then
-    /// shows what existed before the epoch's leader took over.
-    #[must_use]
-    pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
-        let log = &self.state.log;
-        (log.is_whole() && log.last().epoch < epoch).then(|| log.next_offset())
-    }
-
-    /// The committed state of the queue. A mirror's may be older than the leader's.
-    #[must_use]
-    pub fn queue_state(&self) -> &QueueState {
-        &self.state.queue_state
-    }
-
-    /// The highest catalog version with which a leader has addressed this copy. Older states of the
-    /// catalog must not delete it (§6.6).
-    #[must_use]
-    pub fn told(&self) -> Version {
-        self.state.told
-    }
-
-    /// The highest epoch that this replica has heard of.
-    #[must_use]
-    pub fn known_epoch(&self) -> Epoch {
-        self.state.known
-    }
-
-    /// The last entry of the log.
-    #[must_use]
-    pub fn last(&self) -> Position {
-        self.state.log.last()
-    }
-
-    /// The entry that holds, or will hold, every proposal that somebody waits for. The leader may
-    /// still be gathering it (§4.1).
-    #[must_use]
-    pub fn last_awaited(&self) -> Index {
-        match &self.role {
-            Role::Leader(leader) => leader.last_awaited(&self.state),
-            Role::Mirror(_) => self.state.log.last().index,
-        }
-    }
-
-    /// Gives back memory that only a busy replica needs. Nothing else changes.
-    pub fn rest(&mut self) {
-        self.state.log.rest();
-        self.state.disk.rest();
-    }
-
-    /// Whether [`Event::Idle`] would release the log.
-    #[must_use]
-    pub fn has_settled_log(&self) -> bool {
-        !self.stopped && self.is_quiet() && self.state.has_settled_log()
-    }
-
-    /// Whether something is proposed or appended, and not applied yet.
-    #[must_use]
-    pub fn has_uncommitted(&self) -> bool {
-        let gathers = matches!(&self.role, Role::Leader(leader) if leader.is_gathering());
-        gathers || self.queue_state().applied() != self.last()
-    }
-
-    /// Whether the log has this entry, or had it before its base. Then all entries before it are
-    /// the same too (§5.2).
-    #[must_use]
-    pub fn holds(&self, position: Position) -> bool {
-        self.state.log.holds(position)
-    }
-
-    /// The entry before the first one that the log holds.
-    #[must_use]
-    pub fn base(&self) -> Position {
-        self.state.log.base()
-    }
-
-    /// The damaged part of its copy (§5.4).
-    #[must_use]
-    pub fn damage(&self) -> Option<Damage> {
-        self.state.damage()
-    }
-
-    /// The index up to which this process has synced its log.
-    #[must_use]
-    pub fn durable(&self) -> Index {
-        self.state.disk.durable()
-    }
-
-    /// Whether a write counts as durable as soon as the store has taken it (§5.7).
-    #[must_use]
-    pub fn counts_received(&self) -> bool {
-        self.state.counts_received()
-    }
-
-    /// The commit index, as far as this replica knows it and has the entries.
-    #[must_use]
-    pub fn commit(&self) -> Index {
-        self.state.queue_state.applied().index
-    }
-
-    /// The offset of the next message to be proposed. Messages that are not committed or sealed yet
-    /// count too. A new watermark is set to this offset.
-    #[must_use]
-    pub fn next_offset(&self) -> Offset {
-        match &self.role {
-            Role::Leader(leader) => leader.next_offset(&self.state),
-            Role::Mirror(_) => self.state.log.next_offset(),
-        }
-    }
-
-    /// The index of an entry in the log, at or before the one that holds the offset.
-    #[must_use]
-    pub fn locate(&self, offset: Offset) -> Index {
-        self.state.log.locate(offset)
-    }
-
-    /// The log in parts, beginning with the part that holds the offset. For each part: its first
-    /// offset, the bytes of log from there to the end, and the time of its first entry. There are
-    /// at most about two thousand parts, however long the log is.
-    pub fn parts(&self, from: Offset) -> impl Iterator<Item = (Offset, u64, u64)> {
-        self.state.log.parts(from)
-    }
-
-    /// A range of entries that contains the one with this offset, if it is in the log.
-    #[must_use]
-    pub fn around(&self, offset: Offset) -> Range<Index> {
-        self.state.log.around(offset)
-    }
-
-    /// A range of entries that contains the last one earlier than this time (milliseconds since
-    /// 1970), if there is one. No entry after the range is earlier.
-    #[must_use]
-    pub fn around_time(&self, time: u64) -> Range<Index> {
-        self.state.log.around_time(time)
-    }
-
-    /// The mirrors as their leader sees them; empty on a mirror.
-    #[must_use]
-    pub fn mirrors(&self, now: Moment) -> Vec<MirrorStatus> {
-        match &self.role {
-            Role::Leader(leader) => leader.statuses(&self.state, now),
-            Role::Mirror(_) => Vec::new(),
-        }
-    }
-
-    /// Whether compaction has work to do (§3); ticks drive it.
-    pub(crate) fn is_compacting(&self) -> bool {
-        self.state.is_compacting()
-    }
-
-    /// Whether the replica needs no [`Event::Tick`] until another event or proposal comes.
-    #[must_use]
-    pub fn is_quiet(&self) -> bool {
-        match &self.role {
-            _ if self.is_compacting() || self.state.has_news_of_damage() => false,
-            Role::Leader(leader) => leader.is_quiet(&self.state),
-            Role::Mirror(_) => self.state.damage().is_none() && self.resigned.is_none() && !self.wants_to_offer(),
-        }
-    }
-}
-
-#[cfg(test)]
-impl Replica {
-    /// The entry at this index, if the log has it.
-    pub(crate) fn position_at(&self, index: Index) -> Option<Position> {
-        self.state.log.position_at(index).filter(|_| index <= self.state.log.last().index)
-    }
-
-    /// Whether its derived state comes from its own log alone (§5.3).
-    pub(crate) fn is_whole(&self) -> bool {
-        let (log, applied) = (&self.state.log, self.queue_state().applied().index);
-        log.is_whole() && applied >= log.whole().at.index
     }
 }

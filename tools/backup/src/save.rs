@@ -49,6 +49,16 @@ pub struct Unread {
     pub earlier: Option<u64>,
 }
 
+/// Why the cluster did not return a queue's messages.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    /// The reason that a node reported, in the plan or while reading.
+    #[error("{0}")]
+    Reported(String),
+    #[error("no node returned its messages")]
+    NoAnswer,
+}
+
 /// A queue that is being read.
 #[derive(Default)]
 struct OpenQueue {
@@ -73,7 +83,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     target.check_cluster(&plan.cluster, plan.number)?;
 
     let mut open: BTreeMap<u64, OpenQueue> = BTreeMap::new();
-    let mut ended: BTreeMap<u64, Result<SavedQueue, String>> = BTreeMap::new();
+    let mut ended: BTreeMap<u64, Result<SavedQueue, ReadError>> = BTreeMap::new();
     let planned: BTreeMap<u64, &PlannedQueue> = plan.queues.iter().map(|queue| (queue.id, queue)).collect();
     let (mut current, mut messages) = (0, 0);
     loop {
@@ -101,7 +111,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
             }
             Record::Note(Note::Failed(why)) => {
                 open.remove(&current);
-                ended.insert(current, Err(why));
+                ended.insert(current, Err(ReadError::Reported(why)));
             }
             Record::Note(Note::Over) => break,
             Record::Note(Note::Broken(why)) => return Err(broken(&why)),
@@ -114,8 +124,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     let mut queues = Vec::with_capacity(plan.queues.len());
     for PlannedQueue { id, vhost, name, unreadable } in &plan.queues {
         let read = match unreadable {
-            Some(why) => Err(why.clone()),
-            None => ended.remove(id).unwrap_or_else(|| Err("no node returned its messages".to_owned())),
+            Some(why) => Err(ReadError::Reported(why.clone())),
+            None => ended.remove(id).unwrap_or(Err(ReadError::NoAnswer)),
         };
         let unread = |why, earlier| Unread { vhost: vhost.clone(), name: name.clone(), why, earlier };
         match read {
@@ -129,7 +139,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
             // The messages of the previous backup are better than none.
             Err(why) => {
                 let earlier = before.queues.iter().find(|queue| queue.id == *id);
-                summary.unread.push(unread(why, earlier.map(|queue| queue.time)));
+                summary.unread.push(unread(why.to_string(), earlier.map(|queue| queue.time)));
                 queues.extend(earlier.cloned());
             }
         }

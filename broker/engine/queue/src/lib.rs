@@ -22,6 +22,6 @@ pub mod stream;
 mod timetable;
 
 pub use consumers::{ExclusiveUse, Options, Window};
-pub use queue::{Arrival, Counts, Delivered, Holder, Leave, Queue};
+pub use queue::{Arrival, Counts, Delivered, Holder, Leave, Queue, Violation};
 pub use retry::Retry;
 pub use rules::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};

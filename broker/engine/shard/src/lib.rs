@@ -30,4 +30,4 @@ mod stream;
 mod takeover;
 
 pub use settings::Settings;
-pub use shard::Shard;
+pub use shard::{Shard, Violation};

@@ -1,6 +1,7 @@
 //! A shard passes each input to its queue, puts all writes of a turn under one ticket, and handles
 //! what concerns many queues: links, membership, the lease.
 
+mod invariants;
 mod ticks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,6 +24,8 @@ use crate::settings::Settings;
 use crate::standby::Contents;
 use crate::status;
 use crate::step::{Effects, Input, Local, Scheduled, ToChannel};
+
+pub use invariants::Violation;
 
 /// The writes of one turn: queue, copy, and number of its last write.
 type Ticket = (u64, Vec<(QueueId, u32, u64)>);
@@ -151,20 +154,6 @@ impl Shard {
     #[must_use]
     pub fn replica(&self, queue: QueueId) -> Option<&Replica> {
         self.queues.get(&queue)?.copy().map(|copy| &*copy.replica)
-    }
-
-    /// Checks each queue's copy against itself, and its state as a queue if it is led here.
-    ///
-    /// # Errors
-    /// The first rule that does not hold.
-    pub fn check_invariants(&self) -> Result<(), String> {
-        for (id, local) in &self.queues {
-            let copy = local.copy().map_or(Ok(()), |copy| copy.replica.check_invariants());
-            let queue = local.leader().and_then(|leader| leader.queue());
-            copy.and_then(|()| queue.map_or(Ok(()), warren_queue::Queue::check_invariants))
-                .map_err(|broken| format!("queue {id}: {broken}"))?;
-        }
-        Ok(())
     }
 
     /// Runs one turn over all inputs and adds what follows to `effects`, which should be empty.

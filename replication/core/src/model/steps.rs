@@ -326,7 +326,7 @@ impl State {
             }
         }
         if let Some(replica) = &node.replica {
-            self.judge(Promise::Broken, replica.check_invariants());
+            self.judge(Promise::Broken, replica.check_invariants().map_err(|error| error.to_string()));
             let verdict = self.oracle.check(process, replica, &node.disk);
             self.judge(Promise::Applied, verdict);
         }

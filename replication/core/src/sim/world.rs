@@ -4,6 +4,7 @@
 //! seed determines everything.
 
 mod clients;
+mod driver;
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,13 +17,10 @@ use super::oracle::{Allowed, Oracle};
 use super::publisher::Publisher;
 use super::rng::Rng;
 use crate::message::{MirrorMessage, SettleReason};
-use crate::record;
 use crate::replica::Replica;
 use crate::settings::Settings;
-use crate::step::{Action, Event, Proposal, Write};
-use crate::types::{
-    Assignment, Clock, Damage, Durability, Epoch, Index, Lag, LogEnd, Member, Moment, NodeId, Offset, Process, Session,
-};
+use crate::step::{Event, Proposal};
+use crate::types::{Assignment, Damage, Epoch, Index, Lag, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
 
 const MILLI: u64 = 1_000;
 /// How many reports to each node are kept, in order to be delivered again.
@@ -378,217 +376,6 @@ impl World {
         }
     }
 
-    /// Wall clocks differ by seconds, and jump.
-    pub(super) fn clock(&self, node: usize) -> Clock {
-        let skew = 2_000 * node as u64 + self.now / MILLI % 7 * 300;
-        Clock { now: Moment(self.now), wall: 1_000_000 + self.now / MILLI + skew }
-    }
-
-    fn step(&mut self, node: usize, event: Event) -> Verdict {
-        let now = self.clock(node);
-        let mut out = Vec::new();
-        let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
-        replica.step(now, event, &mut out);
-        replica.check_invariants()?;
-        self.carry_out(node, out)
-    }
-
-    fn seal(&mut self, node: usize) -> Verdict {
-        let now = self.clock(node);
-        let mut out = Vec::new();
-        let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
-        replica.seal(now, &mut out);
-        replica.check_invariants()?;
-        self.carry_out(node, out)
-    }
-
-    /// Carries out the actions as a driver does. A crash may come before any action.
-    fn carry_out(&mut self, node: usize, actions: Vec<Action>) -> Verdict {
-        let process = self.nodes[node].process;
-        let epoch = self.nodes[node].replica.as_ref().map_or(Epoch(0), Replica::known_epoch);
-        for action in actions {
-            if self.faults && self.rng.permille(self.crash) {
-                self.log(|| format!("{node} crashes before {action:?}"));
-                self.crash(node);
-                return Ok(());
-            }
-            match action {
-                Action::Write(write) => {
-                    match &write {
-                        Write::Truncate { aside, .. } => {
-                            self.tally.truncations += 1;
-                            self.tally.aside += u64::from(*aside);
-                        }
-                        Write::Rewrite { entries, .. } => self.tally.compacted += entries.len() as u64,
-                        Write::Install { aside, .. } => self.tally.aside += u64::from(aside.is_some()),
-                        Write::Append { entries, .. } => {
-                            for position in entries.iter().filter_map(|entry| record::position(entry).ok()) {
-                                self.oracle.on_appended(position, self.now);
-                            }
-                        }
-                        _ => {}
-                    }
-                    self.nodes[node].disk.write(write);
-                    if !self.nodes[node].syncing {
-                        self.nodes[node].syncing = true;
-                        self.later(1, 12, What::Sync(process));
-                    }
-                }
-                Action::Send { to, message } => {
-                    if let Node { replica: Some(replica), disk, .. } = &self.nodes[node] {
-                        disk.answers_for(replica, &message)?;
-                    }
-                    self.send(node, to, message);
-                }
-                Action::Read { reader, first, .. } => {
-                    let most = if reader == process.node { self.rng.between(1, 4) } else { self.rng.below(5) };
-                    let event = Event::LogRead { reader, first, entries: Vec::new() };
-                    self.later(1, 10, What::Read { at: process, event, first, most });
-                }
-                Action::Offer { to, end } => {
-                    if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        self.later(1, 30, What::Offer { by: process, to, end });
-                    }
-                }
-                Action::ProposeIsr { from, isr, trailing } => {
-                    // The answer comes through the applied catalog. The request may be lost or
-                    // doubled.
-                    if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        let (from, isr, trailing) = (from.clone(), isr.clone(), trailing.clone());
-                        self.later(1, 30, What::ProposeIsr { by: process, from, isr, trailing });
-                    }
-                    if self.faults && self.rng.permille(100) {
-                        self.later(1, 500, What::ProposeIsr { by: process, from, isr, trailing });
-                    }
-                }
-                Action::Damaged(damage) => {
-                    if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        self.later(1, 30, What::Damaged { by: process, damage });
-                    }
-                }
-                Action::Leading => {
-                    self.tally.epochs += 1;
-                    self.log(|| format!("{node} leads epoch {epoch}"));
-                    self.hear_again(node);
-                    if let Some(replica) = &self.nodes[node].replica {
-                        // The elected replica may have ended before it could lead.
-                        let later = self.unclean.split_off(&epoch.next());
-                        if let Some((elected, allowed)) = std::mem::replace(&mut self.unclean, later).pop_last() {
-                            self.tally.unclean += 1;
-                            self.tally.lost += self.oracle.on_unclean(elected, replica, allowed)?;
-                        }
-                        self.oracle.on_leading(process, replica)?;
-                    }
-                }
-                Action::Stepped => {}
-                Action::Committed(told) => {
-                    let stored = self.nodes[node].disk.read(told.index, 1).pop();
-                    self.log(|| format!("{node} commits {} in epoch {epoch}", told.index));
-                    self.oracle.on_committed(epoch, &told, stored)?;
-                    let assignment = self.nodes[node].replica.as_ref().and_then(Replica::assignment);
-                    if self.memory && assignment.is_some_and(|assignment| assignment.durability == Durability::Fsync) {
-                        self.oracle.on_synced(epoch, told.index);
-                    }
-                    for (session, runs) in &told.confirmed {
-                        self.tell(epoch, *session, sequences(runs), None);
-                    }
-                }
-                Action::Repeated { session, confirmed, refused } => {
-                    if !refused.is_empty() {
-                        return Err(format!("{session:?} {refused:?} refused, which nobody did"));
-                    }
-                    self.tally.repeated += 1;
-                    self.tell(epoch, session, sequences(&confirmed), None);
-                }
-                Action::Again { session, from } => self.tell(epoch, session, Vec::new(), Some(from)),
-                Action::Resign => {
-                    if !self.nodes[node].cut_from_catalog {
-                        self.later(1, 50, What::Elect { unwilling: Some(process.node) });
-                    }
-                }
-                Action::Broken(text) => return Err(text),
-            }
-        }
-        self.check(node)
-    }
-
-    fn check(&self, node: usize) -> Verdict {
-        let Node { process, replica, disk, .. } = &self.nodes[node];
-        if let Some(what) = &disk.wrong {
-            return Err(format!("{process:?}: {what}"));
-        }
-        match replica {
-            Some(replica) => self.oracle.check(*process, replica, disk),
-            None => Ok(()),
-        }
-    }
-
-    fn lost(&mut self) -> bool {
-        self.faults && self.rng.permille(self.loss)
-    }
-
-    fn send(&mut self, from: usize, to: NodeId, message: MirrorMessage) {
-        let target = to.0 as usize;
-        if self.blocked.contains(&(from, target)) || self.lost() {
-            return;
-        }
-        match &message {
-            MirrorMessage::Install { .. } => self.tally.installs += 1,
-            MirrorMessage::Fetched { entries } => self.tally.put_back += entries.len() as u64,
-            MirrorMessage::Append { entries, .. } => {
-                let compacted = entries.iter().filter(|entry| record::gone(entry).is_ok_and(|gone| !gone.is_empty()));
-                self.tally.fed_compacted += compacted.count() as u64;
-            }
-            _ => {}
-        }
-        let process = self.nodes[from].process;
-        if let (MirrorMessage::Durable { .. }, Some(reports)) = (&message, self.reports.get_mut(target)) {
-            reports.truncate(REPORTS - 1);
-            reports.push_front((process, message.clone()));
-        }
-        let (often, latest) = self.echo;
-        if self.faults && self.rng.permille(often) {
-            let late = What::Deliver { to: target, from: process, message: message.clone() };
-            self.later(1, latest, late);
-        }
-        let message = if self.faults && self.rng.permille(15) { self.damage(message) } else { message };
-        let slowest = if self.faults && self.rng.permille(50) { 200 } else { 8 };
-        self.later(1, slowest, What::Deliver { to: target, from: process, message });
-    }
-
-    fn sync(&mut self, process: Process) -> Verdict {
-        let node = process.node.0 as usize;
-        if self.nodes[node].process != process || self.nodes[node].replica.is_none() {
-            return Ok(());
-        }
-        let received = self.nodes[node].replica.as_ref().is_some_and(Replica::counts_received);
-        if received && (self.nodes[node].stalled || self.rng.permille(800)) {
-            // The store has taken the writes, and syncs them some time later.
-            self.later(1, 12, What::Sync(process));
-            let taken = self.nodes[node].disk.taken();
-            return self.step(node, Event::Persisted(taken));
-        }
-        if self.nodes[node].stalled {
-            self.later(50, 50, What::Sync(process));
-            return Ok(());
-        }
-        let most = self.rng.between(1, 20);
-        let ordinal = self.nodes[node].disk.sync(most);
-        self.nodes[node].syncing = !self.nodes[node].disk.is_idle();
-        if self.nodes[node].syncing {
-            self.later(1, 12, What::Sync(process));
-        }
-        self.step(node, Event::Persisted(ordinal))
-    }
-
-    fn apply_catalog(&mut self, node: usize) -> Verdict {
-        let next = self.nodes[node].applied;
-        let Some(assignment) = self.catalog.history.get(next) else { return Ok(()) };
-        let event = Event::Assigned(Arc::clone(assignment));
-        self.nodes[node].applied += 1;
-        self.step(node, event)
-    }
-
     fn live(&self) -> BTreeSet<Process> {
         self.nodes.iter().filter(|node| node.replica.is_some()).map(|node| node.process).collect()
     }
@@ -634,10 +421,6 @@ impl World {
     pub(super) fn tally(&self) -> Tally {
         Tally { committed: self.oracle.head().0, ..self.tally }
     }
-}
-
-fn sequences(confirms: &[crate::types::Confirm]) -> Vec<u64> {
-    confirms.iter().flat_map(|confirm| confirm.first..=confirm.last).collect()
 }
 
 fn brief(message: &MirrorMessage) -> String {

@@ -4,13 +4,18 @@ use std::hash::Hash;
 
 use super::{Queue, Stage};
 
+/// An invariant of a queue that does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invariant violated: {0}")]
+pub struct Violation(&'static str);
+
 impl<K: Copy + Eq + Hash> Queue<K> {
     /// Checks the queue's state against itself, message by message. Tests and simulators do
     /// so after every step.
     ///
     /// # Errors
     /// The first rule that does not hold.
-    pub fn check_invariants(&self) -> Result<(), String> {
+    pub fn check_invariants(&self) -> Result<(), Violation> {
         let held = |offset: &u64| {
             !self.ready.contains(*offset) && !self.leaving.contains(*offset) && !self.resting.contains(*offset)
         };
@@ -26,7 +31,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             (self.consumers.keys().len() as u64 == self.consumers.all_attached(), "who is attached is counted"),
         ];
         let broken = rules.into_iter().find(|(holds, _)| !holds);
-        broken.map_or(Ok(()), |(_, rule)| Err(format!("broken: {rule}")))
+        broken.map_or(Ok(()), |(_, rule)| Err(Violation(rule)))
     }
 
     /// Whether each consumer's numbers of messages, held in all and counted towards prefetch, are

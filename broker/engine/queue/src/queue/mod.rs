@@ -24,6 +24,7 @@ use crate::lanes::Lanes;
 use crate::rules::{Kind, Rules};
 use crate::sizes::Sizes;
 use crate::timetable::Timetable;
+pub use invariants::Violation;
 use notices::Notices;
 use reserved::Reserved;
 use resting::Resting;
