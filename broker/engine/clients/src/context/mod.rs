@@ -51,6 +51,10 @@ pub struct Context {
     protocol_counters: Arc<SharedCounters>,
     /// The requests to queues since the last flush.
     pub(crate) batch: Batch,
+    /// Unbounded, because a shard must not wait for one connection. The contents are limited at their sources:
+    /// deliveries by each consumer's window, which reopens only when the socket has taken them, confirms by the publish
+    /// budget, and answers by one per request. Demand reports have no such limit, so the connection must keep receiving
+    /// even while its socket is blocked.
     pub(crate) queue_events: mpsc::UnboundedReceiver<QueueEvents>,
     pub(crate) routes: Routes,
     /// The direct replies that this connection has published since the last flush.
