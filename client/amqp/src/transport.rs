@@ -11,7 +11,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -47,38 +47,29 @@ impl Transport {
         Ok(Self::Tls(Box::new(stream)))
     }
 
-    fn inner(self: Pin<&mut Self>) -> Inner<'_> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Inner::Tcp(Pin::new(stream)),
-            Self::Tls(stream) => Inner::Tls(Pin::new(stream)),
-            Self::Local(stream) => Inner::Local(Pin::new(stream)),
-        }
+    fn stream(self: Pin<&mut Self>) -> Pin<&mut dyn Stream> {
+        let stream: &mut dyn Stream = match self.get_mut() {
+            Self::Tcp(stream) => stream,
+            Self::Tls(stream) => stream,
+            Self::Local(stream) => stream,
+        };
+        Pin::new(stream)
     }
 }
 
-enum Inner<'a> {
-    Tcp(Pin<&'a mut TcpStream>),
-    Tls(Pin<&'a mut TlsStream<TcpStream>>),
-    Local(Pin<&'a mut UnixStream>),
-}
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
 impl AsyncRead for Transport {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.inner() {
-            Inner::Tcp(stream) => stream.poll_read(cx, buffer),
-            Inner::Tls(stream) => stream.poll_read(cx, buffer),
-            Inner::Local(stream) => stream.poll_read(cx, buffer),
-        }
+        self.stream().poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Transport {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, octets: &[u8]) -> Poll<io::Result<usize>> {
-        match self.inner() {
-            Inner::Tcp(stream) => stream.poll_write(cx, octets),
-            Inner::Tls(stream) => stream.poll_write(cx, octets),
-            Inner::Local(stream) => stream.poll_write(cx, octets),
-        }
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream().poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -86,27 +77,15 @@ impl AsyncWrite for Transport {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.inner() {
-            Inner::Tcp(stream) => stream.poll_write_vectored(cx, slices),
-            Inner::Tls(stream) => stream.poll_write_vectored(cx, slices),
-            Inner::Local(stream) => stream.poll_write_vectored(cx, slices),
-        }
+        self.stream().poll_write_vectored(cx, slices)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.inner() {
-            Inner::Tcp(stream) => stream.poll_flush(cx),
-            Inner::Tls(stream) => stream.poll_flush(cx),
-            Inner::Local(stream) => stream.poll_flush(cx),
-        }
+        self.stream().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.inner() {
-            Inner::Tcp(stream) => stream.poll_shutdown(cx),
-            Inner::Tls(stream) => stream.poll_shutdown(cx),
-            Inner::Local(stream) => stream.poll_shutdown(cx),
-        }
+        self.stream().poll_shutdown(cx)
     }
 }
 
@@ -116,15 +95,17 @@ fn config(options: &TlsOptions) -> io::Result<ClientConfig> {
         .with_safe_default_protocol_versions()
         .map_err(warren_tls::invalid)?;
     let any_name = options.server_name == uri::ServerName::Any;
-    let builder = match (options.verify, any_name) {
-        (true, false) => builder.with_root_certificates(authorities(options)?),
-        (true, true) => {
+    let builder = if options.verify && !any_name {
+        builder.with_root_certificates(authorities(options)?)
+    } else {
+        let algorithms = provider.signature_verification_algorithms;
+        let chain = if options.verify {
             let roots = Arc::new(authorities(options)?);
-            let verifier =
-                WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(warren_tls::invalid)?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
-        }
-        (false, _) => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider))),
+            Some(WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(warren_tls::invalid)?)
+        } else {
+            None
+        };
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName { chain, algorithms }))
     };
     let mut config = match &options.identity {
         None => builder.with_no_client_auth(),
@@ -143,9 +124,13 @@ fn authorities(options: &TlsOptions) -> io::Result<RootCertStore> {
     }
 }
 
-/// `server_name_indication=disable`: accepts a trusted certificate with any name.
+/// Accepts a certificate with any name, for `server_name_indication=disable` and `verify_none`.
 #[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
+struct AnyName {
+    /// Verifies the certificate's chain. `None` for `verify_none`, which accepts any certificate.
+    chain: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
 
 impl ServerCertVerifier for AnyName {
     fn verify_server_cert(
@@ -156,8 +141,9 @@ impl ServerCertVerifier for AnyName {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
         // The name is verified last, so all other checks have passed.
-        match self.0.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+        match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),
@@ -171,7 +157,7 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -180,49 +166,10 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
-}
-
-/// `verify_none`: encrypts, but accepts any certificate.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -210,24 +210,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::file::tests::GOOD;
     use crate::{parse, read};
-
-    const GOOD: &str = r#"
-[[policy]]
-name = "orders"
-pattern = "^orders\\."
-priority = 10
-mode = "mirror"
-mirror = { replicas = 3, min-in-sync = 2, leaders = "balanced" }
-
-[[policy]]
-name = "named"
-vhost = "shop"
-pattern = ".*"
-apply-to = "queues"
-mode = "mirror"
-mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
-"#;
 
     fn policies(text: &str) -> Vec<Policy> {
         parse(Path::new("p.toml"), text.to_owned()).unwrap().policies

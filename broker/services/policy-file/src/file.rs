@@ -181,12 +181,13 @@ fn tables(source: &SourceFile, problems: &mut Vec<Problem>) -> Vec<Value> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
+pub(crate) mod tests {
     use warren_policy::ApplyTo;
 
     use super::*;
 
-    const GOOD: &str = r#"
+    /// Two valid policies.
+    pub(crate) const GOOD: &str = r#"
 [[policy]]
 name = "orders"
 pattern = "^orders\\."

@@ -81,110 +81,113 @@ pub(crate) async fn user(
     if name != user.name {
         user.require(Tag::Monitoring)?;
     }
-    if api.cluster.catalog().user(&name).is_none() {
-        return Err(ApiError::missing(format!("no user '{name}'")));
-    }
+    require_user(&api, &name)?;
     list.answer(user_rows(&api, Some(&name)))
 }
 
-/// Changes limits of a virtual host by name.
-pub(crate) async fn limit(
+/// The limits of a virtual host or of a user.
+pub(crate) trait Limits {
+    /// The names of the limits.
+    const FIELDS: &[Field];
+
+    /// The command that applies `wanted` to the current limits of `name`.
+    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError>;
+
+    /// The command that removes all limits.
+    fn clear(name: String) -> Command;
+}
+
+impl Limits for VhostLimits {
+    const FIELDS: &[Field] = PUT_VHOST;
+
+    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+        let known = api.cluster.catalog().vhost(&name).map(|vhost| vhost.limits);
+        let mut limits = known.map_err(|_| ApiError::not_found("vhost_not_found"))?;
+        amend_vhost(wanted, &mut limits)?;
+        Ok(Command::LimitVhost { name, limits })
+    }
+
+    fn clear(name: String) -> Command {
+        Command::LimitVhost { name, limits: Self::default() }
+    }
+}
+
+impl Limits for UserLimits {
+    const FIELDS: &[Field] = PUT_USER;
+
+    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+        let known = api.cluster.catalog().user(&name).map(|user| user.limits);
+        let mut limits = known.ok_or_else(|| ApiError::bad_request(format!("no_such_user: {name}")))?;
+        amend_user(wanted, &mut limits)?;
+        Ok(Command::LimitUser { name, limits })
+    }
+
+    fn clear(name: String) -> Command {
+        Command::LimitUser { name, limits: Self::default() }
+    }
+}
+
+/// Changes the limits that `wanted` names, on behalf of the user `by`.
+pub(crate) async fn change<L: Limits>(
     api: &Api,
     by: &str,
     name: String,
     wanted: &Map<String, Value>,
 ) -> Result<StatusCode, ApiError> {
-    let known = api.cluster.catalog().vhost(&name).map(|vhost| vhost.limits);
-    let mut limits = known.map_err(|_| ApiError::not_found("vhost_not_found"))?;
-    amend_vhost(wanted, &mut limits)?;
-    api.cluster.propose(by, Command::LimitVhost { name, limits }).await?;
+    api.cluster.propose(by, L::amend(api, name, wanted)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn limit_of_user(api: &Api, by: &str, name: String, wanted: &Map<String, Value>) -> Result<StatusCode, ApiError> {
-    let known = api.cluster.catalog().user(&name).map(|user| user.limits);
-    let mut limits = known.ok_or_else(|| ApiError::bad_request(format!("no_such_user: {name}")))?;
-    amend_user(wanted, &mut limits)?;
-    api.cluster.propose(by, Command::LimitUser { name, limits }).await?;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-pub(crate) async fn limit_vhost(
+pub(crate) async fn set<L: Limits>(
     user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    limit(&api, &user.name, name, &named(&bytes)?).await
+    change::<L>(&api, &user.name, name, &named(&bytes)?).await
 }
 
-pub(crate) async fn limit_vhost_by(
+pub(crate) async fn set_one<L: Limits>(
     user: User,
     Shared(api): Shared<Api>,
-    Path((name, limited)): Path<(String, String)>,
+    Path((name, limit)): Path<(String, String)>,
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let value = Body::read(&bytes, PUT)?.any("value");
-    limit(&api, &user.name, name, &one(limited, value)).await
+    change::<L>(&api, &user.name, name, &one(limit, value)).await
 }
 
-pub(crate) async fn free_vhost(
+pub(crate) async fn clear<L: Limits>(
     user: User,
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    api.cluster.propose(&user.name, Command::LimitVhost { name, limits: VhostLimits::default() }).await?;
+    api.cluster.propose(&user.name, L::clear(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The change that removes one limit. For an unknown limit it is empty, so the request succeeds.
-fn lifted(name: String, known: &[Field]) -> Map<String, Value> {
-    if known.iter().any(|field| field.name == name) { one(name, (-1).into()) } else { Map::new() }
-}
-
-pub(crate) async fn free_vhost_of(
+/// Removes one limit. The request also succeeds for an unknown limit.
+pub(crate) async fn clear_one<L: Limits>(
     user: User,
     Shared(api): Shared<Api>,
-    Path((name, limited)): Path<(String, String)>,
+    Path((name, limit)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
-    limit(&api, &user.name, name, &lifted(limited, PUT_VHOST)).await
+    let is_known = L::FIELDS.iter().any(|field| field.name == limit);
+    let wanted = if is_known { one(limit, (-1).into()) } else { Map::new() };
+    change::<L>(&api, &user.name, name, &wanted).await
 }
 
-pub(crate) async fn limit_user(
+/// Like [`clear_one`], but an unknown user is status 404 here and 400 when a limit is set.
+pub(crate) async fn clear_one_of_user(
     user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    bytes: Bytes,
+    api: Shared<Api>,
+    path: Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
-    limit_of_user(&api, &user.name, name, &named(&bytes)?).await
+    let Path((name, _)) = &path;
+    require_user(&api, name)?;
+    clear_one::<UserLimits>(user, api, path).await
 }
 
-pub(crate) async fn limit_user_by(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((name, limited)): Path<(String, String)>,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
-    let value = Body::read(&bytes, PUT)?.any("value");
-    limit_of_user(&api, &user.name, name, &one(limited, value)).await
-}
-
-pub(crate) async fn free_user(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
-    api.cluster.propose(&user.name, Command::LimitUser { name, limits: UserLimits::default() }).await?;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-pub(crate) async fn free_user_of(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((name, limited)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
-    if api.cluster.catalog().user(&name).is_none() {
-        return Err(ApiError::missing(format!("no user '{name}'")));
-    }
-    limit_of_user(&api, &user.name, name, &lifted(limited, PUT_USER)).await
+fn require_user(api: &Api, name: &str) -> Result<(), ApiError> {
+    api.cluster.catalog().user(name).map(|_| ()).ok_or_else(|| ApiError::missing(format!("no user '{name}'")))
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::owned::Owned;
 use warren_broker::vhosts;
-use warren_catalog::{Command, ParameterKey};
+use warren_catalog::{Command, ParameterKey, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, required};
 use warren_definitions::parameters::{VHOST_LIMITS, all};
 use warren_definitions::policies;
@@ -89,7 +89,7 @@ pub(crate) async fn set(
             .vhost(&vhost)
             .is_ok_and(|vhost| warren_definitions::limits::of_vhost(&vhost.limits).is_empty());
         let wanted = value.as_object().ok_or_else(|| ApiError::bad_request("limits must be an object"))?;
-        limits::limit(&api, &user.name, vhost, wanted).await?;
+        limits::change::<VhostLimits>(&api, &user.name, vhost, wanted).await?;
         return Ok(status(is_new));
     }
     if [policies::COMPONENT, policies::OPERATORS].contains(&component.as_str()) {
@@ -117,7 +117,7 @@ pub(crate) async fn clear(
     if component == VHOST_LIMITS {
         user.require(Tag::Administrator)?;
         let lifted = limits::PUT_VHOST.iter().map(|limit| (limit.name.to_owned(), (-1).into())).collect();
-        return limits::limit(&api, &user.name, vhost, &lifted).await;
+        return limits::change::<VhostLimits>(&api, &user.name, vhost, &lifted).await;
     }
     let key = ParameterKey { component, vhost, name };
     let is_own = [globals::COMPONENT, vhosts::COMPONENT, policies::COMPONENT, policies::OPERATORS]

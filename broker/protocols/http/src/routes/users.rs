@@ -1,5 +1,7 @@
 //! Users, permissions, virtual hosts and their limits.
 
+use warren_catalog::{UserLimits, VhostLimits};
+
 use crate::auth::access::{ADMINISTRATOR, ANY_USER, MONITORING, OBSERVE};
 use crate::handlers::{clients, limits, permissions, users, vhosts};
 use crate::listing::{LIST, PAGES};
@@ -35,12 +37,22 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/user-limits", ANY_USER, "Lists user limits", limits::users)
         .query(&[LIST])
         .get("/api/user-limits/{name}", ANY_USER, "A user's limits", limits::user)
-        .put("/api/user-limits/{name}", ADMINISTRATOR, "Sets a user's limits", limits::limit_user)
+        .put("/api/user-limits/{name}", ADMINISTRATOR, "Sets a user's limits", limits::set::<UserLimits>)
         .body(limits::PUT_USER)
-        .delete("/api/user-limits/{name}", ADMINISTRATOR, "Clears a user's limits", limits::free_user)
-        .put("/api/user-limits/{name}/{limit}", ADMINISTRATOR, "Sets one limit of a user", limits::limit_user_by)
+        .delete("/api/user-limits/{name}", ADMINISTRATOR, "Clears a user's limits", limits::clear::<UserLimits>)
+        .put(
+            "/api/user-limits/{name}/{limit}",
+            ADMINISTRATOR,
+            "Sets one limit of a user",
+            limits::set_one::<UserLimits>,
+        )
         .body(limits::PUT)
-        .delete("/api/user-limits/{name}/{limit}", ADMINISTRATOR, "Clears one limit of a user", limits::free_user_of)
+        .delete(
+            "/api/user-limits/{name}/{limit}",
+            ADMINISTRATOR,
+            "Clears one limit of a user",
+            limits::clear_one_of_user,
+        )
         .get("/api/permissions", ADMINISTRATOR, "Lists permissions", permissions::list)
         .query(&[LIST])
         .get(
@@ -121,20 +133,25 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/vhost-limits", OBSERVE, "Lists virtual host limits", limits::vhosts)
         .query(&[LIST])
         .get("/api/vhost-limits/{name}", OBSERVE, "A virtual host's limits", limits::vhost)
-        .put("/api/vhost-limits/{name}", ADMINISTRATOR, "Sets a virtual host's limits", limits::limit_vhost)
+        .put("/api/vhost-limits/{name}", ADMINISTRATOR, "Sets a virtual host's limits", limits::set::<VhostLimits>)
         .body(limits::PUT_VHOST)
-        .delete("/api/vhost-limits/{name}", ADMINISTRATOR, "Clears a virtual host's limits", limits::free_vhost)
+        .delete(
+            "/api/vhost-limits/{name}",
+            ADMINISTRATOR,
+            "Clears a virtual host's limits",
+            limits::clear::<VhostLimits>,
+        )
         .put(
             "/api/vhost-limits/{name}/{limit}",
             ADMINISTRATOR,
             "Sets one limit of a virtual host",
-            limits::limit_vhost_by,
+            limits::set_one::<VhostLimits>,
         )
         .body(limits::PUT)
         .delete(
             "/api/vhost-limits/{name}/{limit}",
             ADMINISTRATOR,
             "Clears one limit of a virtual host",
-            limits::free_vhost_of,
+            limits::clear_one::<VhostLimits>,
         )
 }
