@@ -48,7 +48,8 @@ export class Cluster {
   }
 
   /** Kills a node with SIGKILL. */
-  kill(nth) {
+  async kill(nth) {
+    await this.look();
     process.kill(this.nodes[nth].pid, 'SIGKILL');
   }
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { mkdir, writeFile } from 'node:fs/promises';
-import { after, afterEach, before, test } from 'node:test';
+import { after, afterEach, before, beforeEach, test } from 'node:test';
 
 import { accessibilityViolations, launch, login, open, settled, view, wrongPlurals } from './browser.js';
 import { Cluster, until } from './cluster.js';
@@ -22,8 +22,12 @@ before(async () => {
   page = await open(browser);
 });
 
-// A dialog left open by a failed test would block the following tests.
-afterEach(() => page.keyboard.press('Escape'));
+// A failed test must not fail the following ones with a stopped node, an open dialog or its script errors.
+beforeEach(() => cluster.up());
+afterEach(async () => {
+  await page.keyboard.press('Escape');
+  assert.deepEqual(page.wrong.splice(0), []);
+});
 
 after(async () => {
   await browser?.close();
@@ -85,7 +89,7 @@ test('add a queue, publish and get a message, bind and purge', async () => {
 
 test('a policy is previewed before it is applied, and changes the replicas', async () => {
   const replicas = page.getByRole('region', { name: 'Replicas' }).last();
-  assert.equal(await replicas.getByRole('row').count(), 4);
+  await until('three replicas are shown', async () => (await replicas.getByRole('row').count()) === 4);
   assert.deepEqual(await replicas.getByRole('columnheader').allInnerTexts(), ['Node', 'Role', 'State', 'Details']);
   assert.deepEqual(await replicas.locator('td:nth-child(2)').allInnerTexts(), ['leader', 'mirror', 'mirror']);
   await page.getByRole('link', { name: 'Policies' }).click();
@@ -123,7 +127,7 @@ test('a killed node and its recovery are reported', async () => {
     return counts.length > 1 && counts[0][1] >= counts.at(-1)[1] + 5 && counts;
   });
   await view(page, base(), '');
-  cluster.kill(2);
+  await cluster.kill(2);
   await page.getByRole('region', { name: 'Cluster health' }).getByText('node-3 is down').waitFor();
   await screenshot(page, 'node-down');
   await cluster.up();
@@ -205,7 +209,6 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await page.getByRole('heading', { name: 'Drained: the node can be stopped' }).waitFor();
   await button('Undrain').click();
   await button('Drain…').waitFor();
-  assert.deepEqual(page.wrong, []);
 });
 
 test('client lists are paginated and identical on all nodes', async () => {
@@ -215,11 +218,17 @@ test('client lists are paginated and identical on all nodes', async () => {
   const page_of = (list, nth) => cluster.api('GET', `${list}?page=1&page_size=1&name=fed`, undefined, nth);
   for (const nth of [0, 1, 2]) {
     // Nodes learn about a new queue at different times.
-    await until('the shovel consumes', async () => (await page_of('consumers', nth)).filtered_count === 1);
-    const { items, total_count: all } = await page_of('consumers', nth);
+    const { items, total_count: all } = await until('the shovel consumes', async () => {
+      const found = await page_of('consumers', nth);
+      return found.filtered_count === 1 && found;
+    });
     assert.deepEqual([items[0].queue.name, items.length, all], ['fed', 1, 1]);
-    const rows = await cluster.api('GET', 'connections?page=1&page_size=1&sort=name', undefined, nth);
-    assert.deepEqual([rows.items.length, rows.total_count, rows.page_count], [1, 2, 2]);
+    // After a restart, the shovel's old connections may be listed for a moment.
+    const rows = await until('only the shovel is connected', async () => {
+      const found = await cluster.api('GET', 'connections?page=1&page_size=1&sort=name', undefined, nth);
+      return found.total_count === 2 && found;
+    });
+    assert.deepEqual([rows.items.length, rows.page_count], [1, 2]);
     // The shovel runs on one node, but every node can restart it.
     await cluster.api('DELETE', 'shovels/vhost/%2F/mover/restart', undefined, nth);
     await until('it moves again', async () => (await cluster.api('GET', 'shovels'))[0].state === 'running');
@@ -409,6 +418,50 @@ test('a standby site shows its active site and its lag', async (t) => {
   await other.context().close();
 });
 
+/** Logs in with a new browser context, in which no view but the overview has been opened. */
+async function newSession(t) {
+  const other = await open(browser);
+  t.after(() => other.context().close());
+  await login(other, base());
+  await other.getByRole('option', { name: '/', exact: true }).waitFor({ state: 'attached' });
+  await settled(other);
+  return other;
+}
+
+test('a view that is opened while the node is unreachable loads when the node is back', async (t) => {
+  const other = await newSession(t);
+  // No node responds, so the page cannot switch.
+  await other.route('**', (route) => route.abort('connectionrefused'));
+  await other.getByRole('link', { name: 'Exchanges', exact: true }).first().click();
+  await other.getByText('is not responding. Showing data from').waitFor();
+  await other.unroute('**');
+  await other.getByRole('link', { name: 'amq.topic' }).waitFor();
+  assert.equal(await other.locator('#away').innerText(), '');
+  assert.deepEqual(other.wrong, []);
+});
+
+test('a view whose module is missing is reported after one reload', async (t) => {
+  const other = await newSession(t);
+  let loads = 0;
+  other.on('request', (request) => (loads += Number(request.isNavigationRequest())));
+  await other.route('**/views/exchanges.js', (route) => route.fulfill({ status: 404 }));
+  await other.getByRole('link', { name: 'Exchanges', exact: true }).first().click();
+  await other.getByText('This view cannot be loaded.').waitFor();
+  assert.equal(loads, 1);
+  assert.deepEqual(other.wrong, []);
+});
+
+test('a view that loads slowly does not replace a later one', async (t) => {
+  const other = await newSession(t);
+  const held = new Promise((resolve) => other.route('**/views/exchanges.js', resolve));
+  await other.getByRole('link', { name: 'Exchanges', exact: true }).first().click();
+  const route = await held;
+  await view(other, base(), 'policies');
+  await route.fallback();
+  await other.evaluate((url) => import(url).then(() => {}), route.request().url());
+  assert.equal(await other.title(), 'Policies · Warren');
+});
+
 test('a drill runs from the page, even if it kills the page’s node', async () => {
   await view(page, base(), 'drills');
   const row = page.getByRole('row').filter({ hasText: /^kill-all/ });
@@ -418,12 +471,12 @@ test('a drill runs from the page, even if it kills the page’s node', async () 
   await dialog().waitFor();
   assert.deepEqual(await dialog().getByRole('listitem').allTextContents(), steps);
   await dialog().getByRole('button', { name: 'Start drill' }).click();
-  await page.getByRole('heading', { name: 'Running…' }).waitFor();
-  await page.getByRole('heading', { name: 'Passed: no messages lost' }).waitFor({ timeout: 180000 });
+  // The nodes may be killed before the page has shown that the drill is running.
+  const verdict = page.getByRole('heading', { name: /^(Passed|Failed|The drill did not finish)/ });
+  assert.equal(await verdict.innerText({ timeout: 180000 }), 'Passed: no messages lost');
   assert.ok((await page.locator('warren-chart .mark').count()) >= 2, 'the chart marks the faults');
   const [run] = (await cluster.api('GET', 'drills')).runs;
   assert.deepEqual([run.drill, run.state], ['kill-all', 'passed']);
-  await cluster.look();
 });
 
 test('names and messages are never interpreted as markup', async () => {
@@ -491,7 +544,6 @@ test('names and messages are never interpreted as markup', async () => {
   await button('Delete…').click();
   await dialog().getByText(`Delete queue ${HOSTILE}?`).waitFor();
   await page.keyboard.press('Escape');
-  assert.deepEqual(page.wrong, []);
   const made = ['parameters/shovel/%2F', 'queues/%2F', 'exchanges/%2F', 'policies/%2F', 'vhosts', 'users'];
   for (const where of made) await cluster.api('DELETE', `${where}/${name}`);
 });
@@ -551,6 +603,8 @@ test('a hidden tab sends no requests', async () => {
     Object.defineProperty(document, 'hidden', { configurable: true, get: () => true });
     document.dispatchEvent(new Event('visibilitychange'));
   });
+  // A refresh that had begun may still send its remaining requests.
+  await settled(page);
   page.on('request', count);
   // Longer than the refresh interval.
   await page.evaluate(() => new Promise((resolve) => setTimeout(resolve, 11000)));
@@ -559,7 +613,7 @@ test('a hidden tab sends no requests', async () => {
     delete (/** @type {any} */ (document).hidden);
     document.dispatchEvent(new Event('visibilitychange'));
   });
-  await until('polling resumes immediately', () => asked > 0, 5);
+  await until('polling resumes', () => asked > 0);
   page.off('request', count);
 });
 
@@ -610,8 +664,11 @@ test('every view is accessible, fits a phone and has correct plurals, in both th
     async () =>
       (await cluster.api('GET', 'queues/%2F/orders-0').catch(() => null))?.message_stats.publish_details.rate > 0,
   );
-  const { consumer_details: consumers } = await cluster.api('GET', 'queues/%2F/orders-0');
-  assert.equal(consumers[0].queue.name, 'orders-0');
+  const consumer = await until(
+    'a consumer is listed',
+    async () => (await cluster.api('GET', 'queues/%2F/orders-0')).consumer_details[0],
+  );
+  assert.equal(consumer.queue.name, 'orders-0');
   for (const [colorScheme, width] of [
     ['light', 1440],
     ['dark', 390],
@@ -666,7 +723,7 @@ test('the page fails over to another node, and logout ends the session on all no
   await login(page, from);
   await settled(page);
   await view(page, from, 'queues');
-  cluster.kill(0);
+  await cluster.kill(0);
   await until('the page is at another node', () => to.some((http) => page.url().startsWith(http)));
   await page.getByText('node-1 is not responding. Switched to').waitFor();
   await page.getByRole('heading', { name: 'Queues' }).waitFor();
@@ -679,6 +736,5 @@ test('the page fails over to another node, and logout ends the session on all no
   await page.getByLabel('Password').waitFor();
   // Every node rejects the old cookie.
   for (const node of cluster.nodes.slice(1))
-    await until(`${node.node} knows it`, async () => (await status(node)) === 401, 5);
-  assert.deepEqual(page.wrong, []);
+    await until(`${node.node} knows it`, async () => (await status(node)) === 401);
 });

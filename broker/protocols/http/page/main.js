@@ -94,7 +94,35 @@ async function refresh() {
   if (pace()) next = setTimeout(refresh, Math.max((now.every ?? EVERY) * 1000 * pace(), (Date.now() - began) * 8));
 }
 
+/**
+ * Stands in for a view whose module could not be fetched. A browser remembers a failed import, also of
+ * a dependency, until the document is replaced, so this view reloads the page once the node responds.
+ * @type {View}
+ */
+const UNLOADED = {
+  title: 'Reconnecting',
+  every: 1,
+  async load() {
+    try {
+      await get('whoami');
+    } catch (error) {
+      markReloaded(false);
+      throw error;
+    }
+    if (history.state?.reloaded) throw new Error('This view cannot be loaded. Reload the page to try again.');
+    markReloaded(true);
+    location.reload();
+    // Nothing more is rendered in this document.
+    await new Promise(() => {});
+  },
+  show: () => null,
+};
+
+/** The mark survives the reload, so that a module that is broken causes no endless reloading. @param {boolean} reloaded */
+const markReloaded = (reloaded) => history.replaceState(reloaded ? { reloaded } : null, '');
+
 let last = '';
+let navigations = 0;
 
 /** @param {any} [me] the user, if not known yet */
 async function open(me) {
@@ -102,14 +130,19 @@ async function open(me) {
   if (!who.name) return;
   // Discard pending responses for the previous view.
   turn += 1;
+  view = null;
+  const navigation = (navigations += 1);
   const place = here();
   const file = VIEWS[place.parts[0] ?? ''];
   if (!file) {
     location.replace('#/');
     return;
   }
-  const module = await import(`./views/${file}.js`);
-  view = /** @type {View} */ (module.default(...place.parts.slice(1)));
+  const module = await import(`./views/${file}.js`).catch(() => null);
+  // The user may have opened another view or been logged out in the meantime.
+  if (navigation !== navigations || !who.name) return;
+  if (module && history.state) markReloaded(false);
+  view = module ? /** @type {View} */ (module.default(...place.parts.slice(1))) : UNLOADED;
   document.title = `${view.title} · Warren`;
   const where = place.parts.join('/');
   const isNew = where !== last;
@@ -151,7 +184,17 @@ async function start() {
     await open({ name, tags });
   }
   look();
-  const vhosts = await or(get('vhosts', { columns: 'name', disable_stats: true }), []);
+  await loadVhosts();
+}
+
+/** Fills the virtual host selector, retrying while the node is unreachable. */
+async function loadVhosts() {
+  const vhosts = await or(get('vhosts', { columns: 'name', disable_stats: true }), []).catch(() => null);
+  if (!who.name) return;
+  if (!vhosts) {
+    setTimeout(loadVhosts, 1000);
+    return;
+  }
   who.vhosts = vhosts.map((/** @type {any} */ vhost) => vhost.name);
   if (who.vhost && !who.vhosts.includes(who.vhost)) choose('');
   frame(page, here());

@@ -45,9 +45,16 @@ const reaches = (other) =>
 /** @param {number} since @param {string | null} why */
 async function look(since, why) {
   const box = document.getElementById('away');
-  if (!box) return;
+  if (!box) {
+    // The frame is not rendered yet. The next failed request starts over.
+    looking = undefined;
+    return;
+  }
+  const timer = looking;
   const name = who.node || 'The node';
   const found = (await Promise.all(others.map(async (other) => ((await reaches(other)) ? [other] : [])))).flat();
+  // The node has come back in the meantime.
+  if (timer !== looking) return;
   // Give the node a moment to restart before switching.
   const another = found.find((other) => other.same);
   if (another && Date.now() - since > 1500) {

@@ -46,7 +46,7 @@ export async function ask(method, where, { query = {}, body, headers = {}, signa
   const given = Object.entries(query).filter(([, value]) => value !== null && value !== undefined && value !== '');
   const asked = new URLSearchParams(given.map(([key, value]) => [key, String(value)])).toString();
   const form = body instanceof URLSearchParams;
-  let answer;
+  let answer, text;
   try {
     answer = await fetch(`api/${where}${asked && `?${asked}`}`, {
       method,
@@ -60,12 +60,12 @@ export async function ask(method, where, { query = {}, body, headers = {}, signa
       },
       body: body === undefined ? null : form || typeof body === 'string' ? body : JSON.stringify(body),
     });
+    text = await answer.text();
   } catch (error) {
     if (signal?.aborted) throw error;
     setAway(true);
     throw new Failure(0, 'The node is not responding');
   }
-  const text = await answer.text();
   const result = parsed(text);
   // The node is starting, or a proxy cannot reach it.
   const away =

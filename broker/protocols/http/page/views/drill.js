@@ -6,7 +6,12 @@ import { command, h } from '../lib/dom.js';
 import { bytes, moment, number, perSecond } from '../lib/format.js';
 import { facts } from '../lib/list.js';
 import { to } from '../lib/place.js';
-import { state } from './drills.js';
+
+/** @type {Record<string, string>} */
+const TONES = { running: 'warn', passed: 'well', failed: 'bad' };
+
+/** @param {any} run */
+export const state = (run) => h('span', { class: `tag ${TONES[run.state] ?? ''}` }, run.state);
 
 /** The interval over which the chart's rates are computed, in milliseconds. */
 const STEP = 250;

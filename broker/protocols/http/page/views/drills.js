@@ -7,12 +7,8 @@ import { moment } from '../lib/format.js';
 import { table } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may } from '../lib/who.js';
-
-/** @type {Record<string, string>} */
-const TONES = { running: 'warn', passed: 'well', failed: 'bad' };
-
-/** @param {any} run */
-export const state = (run) => h('span', { class: `tag ${TONES[run.state] ?? ''}` }, run.state);
+// This also loads the view of a run before a drill can stop the node that serves it.
+import { state } from './drill.js';
 
 /** @param {any} drill */
 const start = (drill) =>
