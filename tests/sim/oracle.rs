@@ -1,6 +1,7 @@
 //! Checks what must be true whatever happens (§2). The oracle sees what no node sees: all logs
 //! and all clients at once.
 
+mod groups;
 mod history;
 mod partings;
 
@@ -372,6 +373,9 @@ impl Oracle {
             facts.sent.insert(offset, epoch);
             let settled = facts.history(epoch).settled.contains_key(&offset);
             self.check(!settled, || format!("{queue:?}: {by:?} sent out {offset} after its settle was committed"));
+            if let Some(what) = self.queue(queue).overtaking(epoch, offset) {
+                self.fail(|| format!("{queue:?}: {by:?} in {epoch:?}: {what}"));
+            }
         }
     }
 
@@ -411,6 +415,7 @@ impl Oracle {
             wrong = Some(format!("{offset} went to {to:?} while {holder:?} has it, whose node is well"));
         }
         facts.held.insert(offset, to);
+        wrong = facts.overlap(offset).or(wrong);
         if let Some(handed) = facts.sites.handed.get(&offset).filter(|handed| Some(handed.site) != to.site) {
             wrong = Some(format!("{offset} went to {to:?} and may be at another site: {handed:?}"));
         }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
-use warren_message::Message;
+use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Overflow, Retry, Rules};
 use warren_replication::message::SettleReason;
 
 use crate::rng::Rng;
+
+const TENANT: &str = "tenant";
 
 /// Random rules for a queue: often none, otherwise a few at once.
 pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
@@ -48,7 +50,21 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });
     }
+    if rng.percent(35) {
+        rules.groups = Some(if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) });
+    }
     Arc::new(rules)
+}
+
+/// The header that names the group of a message, if the queue has groups.
+fn group_header(rules: &Rules) -> Option<&'static str> {
+    rules.groups.as_ref().map(|key| if *key == GroupKey::Id { GROUP_HEADER } else { TENANT })
+}
+
+/// The group of a message, if the queue has groups.
+pub(crate) fn group(rules: &Rules, message: &Message) -> Option<i64> {
+    let header = group_header(rules)?;
+    parsed(message)?.headers()?.get(header)?.as_i64()
 }
 
 /// Random properties of a message for a queue with these rules.
@@ -67,6 +83,10 @@ pub(crate) fn properties(rules: &Rules, rng: &mut Rng) -> Bytes {
     if rules.deduplicate.is_some() && rng.percent(70) {
         let value = Value::I64(rng.below(40) as i64);
         properties.headers = Some(FieldTable::from([("x-deduplication-header", value)]));
+    }
+    if let Some(header) = group_header(rules).filter(|_| rng.percent(80)) {
+        let group = (Bytes::from(header), Value::I64(rng.below(12) as i64));
+        properties.headers = Some(properties.headers.unwrap_or_default().iter().chain([group]).collect());
     }
     properties.encode()
 }

@@ -91,6 +91,7 @@ rules! {
         ReserveUncommitted "§4.9" "deliver to a link before the reservation is committed",
         ForgetReserved "§4.9" "a new leader ignores reservations",
         TakeBackReturned "§4.9" "end reservations when a link disconnects",
+        ForgetGroups "§4.11" "a new leader ignores the groups of inherited messages",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
     }
     /// Those of the shards that lose no message, so that only a comparison of two runs notices them.

@@ -1,8 +1,8 @@
 //! The channels that run a program's operations, and what they see.
 
 use bytes::Bytes;
-use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_message::Message;
+use warren_amqp::{PropertiesBuilder, Value};
+use warren_message::{GROUP_HEADER, Message};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, Process, Session};
@@ -39,11 +39,13 @@ pub(super) struct Client {
 }
 
 fn message(id: u64, content: &Content) -> Message {
+    let headers = [("x-deduplication-header", content.key), (GROUP_HEADER, content.group)];
+    let headers = headers.into_iter().filter_map(|(name, value)| Some((Bytes::from(name), Value::I64(value?))));
     let properties = PropertiesBuilder {
         priority: content.priority,
         expiration: content.ttl.map(|ttl| ttl.to_string().into()),
         timestamp: Some(id),
-        headers: content.key.map(|key| FieldTable::from([("x-deduplication-header", Value::I64(key))])),
+        headers: Some(headers.collect()),
         ..PropertiesBuilder::default()
     };
     Message::bare(

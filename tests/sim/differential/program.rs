@@ -4,6 +4,7 @@
 //! timer fires in its own part of that minute, further from the others than a failover takes.
 
 use bytes::Bytes;
+use warren_message::GroupKey;
 use warren_queue::{DeadLetter, Deduplicate, Overflow, Retry, Rules};
 
 use crate::rng::Rng;
@@ -52,6 +53,7 @@ pub(super) struct Content {
     pub(super) priority: Option<u8>,
     pub(super) ttl: Option<u64>,
     pub(super) key: Option<i64>,
+    pub(super) group: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -119,6 +121,7 @@ pub(super) enum Setting {
     DeadLetter(bool),
     DeliveryLimit(Option<u32>),
     Retry(Option<u64>),
+    Groups(bool),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +148,7 @@ fn message_ttl(rng: &mut Rng) -> u64 {
 }
 
 impl Setting {
-    const KINDS: u64 = 8;
+    const KINDS: u64 = 9;
 
     fn any(kind: u64, is_set: bool, rng: &mut Rng) -> Self {
         let overflows = [Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDeadLetter];
@@ -157,7 +160,8 @@ impl Setting {
             4 => Self::Overflow(rng.pick(&overflows).filter(|_| is_set).unwrap_or_default()),
             5 => Self::DeadLetter(is_set),
             6 => Self::DeliveryLimit(is_set.then(|| rng.below(3) as u32)),
-            _ => Self::Retry(is_set.then(|| rng.below(3))),
+            7 => Self::Retry(is_set.then(|| rng.below(3))),
+            _ => Self::Groups(is_set),
         }
     }
 
@@ -173,6 +177,7 @@ impl Setting {
                 rules.dead_letter = is_set.then_some(to);
             }
             Self::DeliveryLimit(limit) => rules.delivery_limit = limit,
+            Self::Groups(is_set) => rules.groups = is_set.then_some(GroupKey::Id),
             // Pauses of different policies end at different times, so that they do not race.
             Self::Retry(steps) => {
                 rules.retry = steps.map(|steps| Retry {
@@ -215,6 +220,7 @@ impl Content {
             priority: rng.percent(70).then(|| rng.below(7) as u8),
             ttl: rng.percent(10).then(|| message_ttl(rng)),
             key: rng.percent(70).then(|| rng.below(8) as i64),
+            group: rng.percent(80).then(|| rng.below(3) as i64),
         }
     }
 }

@@ -24,6 +24,7 @@ pub(super) struct Known {
     pub(super) time: u64,
     /// How long it waits before it expires or moves on; `None` for ever.
     pub(super) wait: Option<u64>,
+    pub(super) group: Option<i64>,
 }
 
 impl Known {
@@ -184,7 +185,7 @@ impl History {
                 }
             }
             let (epoch, wait) = (entry.position.epoch, rules::wait(rules, &message));
-            self.messages.insert(offset, Known { id, epoch, time, wait });
+            self.messages.insert(offset, Known { id, epoch, time, wait, group: rules::group(rules, &message) });
             if let Some(other) = self.offsets.insert(id, offset) {
                 return Err(format!("message {id} is at {other} and at {offset}"));
             }

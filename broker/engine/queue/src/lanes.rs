@@ -63,10 +63,15 @@ impl Lanes {
         }
     }
 
-    /// Adds missing lanes, and starts or stops counting the bytes of bodies.
-    pub(crate) fn adopt(&mut self, rules: &Rules) {
+    /// Adds missing lanes.
+    pub(crate) fn adopt_priorities(&mut self, rules: &Rules) {
         self.is_fair = rules.two_priorities;
         self.up_to(if self.is_fair { 1 } else { rules.max_priority });
+    }
+
+    /// Adds missing lanes, and starts or stops counting the bytes of bodies.
+    pub(crate) fn adopt(&mut self, rules: &Rules) {
+        self.adopt_priorities(rules);
         if rules.max_bytes.is_some() != self.bodies.is_some() {
             self.bodies = rules.max_bytes.map(|_| Bodies::default());
         }
@@ -120,21 +125,32 @@ impl Lanes {
         }
     }
 
+    /// Whether the next delivery of a quorum queue goes to the oldest message. The turn follows from the number
+    /// of messages that are no longer ready. Unlike a counter of deliveries, that number is the same on the next
+    /// leader.
+    #[inline]
+    pub(crate) fn is_turn_of_oldest(&self) -> bool {
+        self.is_fair && (self.end - self.len) % 3 == 2
+    }
+
     /// The next message in order of delivery.
-    pub(crate) fn head(&self) -> Option<u64> {
-        self.next().map(|(offset, _)| offset)
+    pub(crate) fn head(&self, is_turn_of_oldest: bool) -> Option<u64> {
+        self.next(is_turn_of_oldest).map(|(offset, _)| offset)
+    }
+
+    /// A message's lane and, if it was moved to the back, the offset behind which it was placed.
+    pub(crate) fn place(&self, offset: u64) -> Option<(u8, Option<u64>)> {
+        let in_place = self.lanes.iter().position(|lane| lane.contains(offset)).map(|lane| (lane as u8, None));
+        in_place.or_else(|| self.requeued.as_ref()?.place(offset).map(|(lane, next)| (lane, Some(next))))
     }
 
     /// The next message with its lane, or with `None` if it was moved to the back.
-    fn next(&self) -> Option<(u64, Option<usize>)> {
+    fn next(&self, is_turn_of_oldest: bool) -> Option<(u64, Option<usize>)> {
         let first = self.lanes[0].first();
         let requeued = self.requeued.as_ref().and_then(|requeued| requeued.before(first));
         let lowest = requeued.map(|offset| (offset, None)).or(first.map(|offset| (offset, Some(0))));
         let mut higher = self.lanes.iter().enumerate().skip(1).rev();
         let Some(highest) = higher.find_map(|(nth, lane)| Some((lane.first()?, Some(nth)))) else { return lowest };
-        // The turn follows from the number of messages that are no longer ready. Unlike a counter of
-        // deliveries, that number is the same on the next leader.
-        let is_turn_of_oldest = self.is_fair && (self.end - self.len) % 3 == 2;
         lowest.filter(|(offset, _)| is_turn_of_oldest && *offset < highest.0).or(Some(highest))
     }
 
@@ -154,8 +170,8 @@ impl Lanes {
     }
 
     /// Removes the next message, and returns it with its lane.
-    pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {
-        let (offset, lane) = self.next()?;
+    pub(crate) fn pop(&mut self, is_turn_of_oldest: bool) -> Option<(u64, u8)> {
+        let (offset, lane) = self.next(is_turn_of_oldest)?;
         let Some(lane) = lane else { return self.remove(offset).map(|lane| (offset, lane)) };
         self.lanes[lane].pop_first();
         self.left(offset);

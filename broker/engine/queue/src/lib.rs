@@ -7,13 +7,15 @@
 //!
 //! Memory: ready messages are kept as ranges, so a million consecutive ones cost as much as one. A
 //! held message costs one small map entry, a consumer one struct and at most [`Window::messages`]
-//! numbers.
+//! numbers. With message groups, each message that has a group costs 24 bytes, and each group about 80.
 
 mod consumers;
 mod credit;
+mod groups;
 mod lanes;
 mod line;
 mod queue;
+mod ready;
 mod requeued;
 mod retry;
 mod rules;
@@ -22,6 +24,7 @@ pub mod stream;
 mod timetable;
 
 pub use consumers::{ExclusiveUse, Options, Window};
-pub use queue::{Arrival, Counts, Delivered, Holder, Leave, Queue, Violation};
+pub use groups::Membership;
+pub use queue::{Arrival, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation};
 pub use retry::Retry;
 pub use rules::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};

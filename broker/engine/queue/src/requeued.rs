@@ -37,6 +37,11 @@ impl Requeued {
         Some(lane)
     }
 
+    /// The lane that the message came from, and the offset behind which it was placed.
+    pub(crate) fn place(&self, offset: u64) -> Option<(u8, u64)> {
+        self.positions.get(&offset).map(|((next, _), lane)| (*lane, *next))
+    }
+
     pub(crate) fn contains(&self, offset: u64) -> bool {
         self.positions.contains_key(&offset)
     }

@@ -123,6 +123,12 @@ impl Shard {
         queues
     }
 
+    /// Up to `limit` of a queue's deepest and oldest message groups; `None` unless this process leads it.
+    #[must_use]
+    pub fn top_groups(&self, queue: QueueId, limit: usize) -> Option<warren_queue::TopGroups> {
+        Some(self.queues.get(&queue)?.leader()?.queue()?.top_groups(limit))
+    }
+
     /// The first messages in a delay queue that are due after this time and offset, in the order in
     /// which they are due; at most so many. `None` unless this process leads it and knows them all.
     #[must_use]

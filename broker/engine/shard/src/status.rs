@@ -19,6 +19,7 @@ use crate::takeover::Waits;
 pub(crate) struct Figures {
     counts: Counts,
     deferred: u64,
+    groups: u64,
     totals: Totals,
     inherited: Totals,
     sole_consumer: Option<Box<SoleConsumer>>,
@@ -42,6 +43,7 @@ impl Figures {
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             deferred: leader.map_or(0, |leader| leader.moves.deferred()),
+            groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
             totals: replica.map(Totals::of).unwrap_or_default(),
             inherited,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
@@ -78,8 +80,19 @@ fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<W
 pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
     let (figures, waits, mirrors) = look(local, cluster);
     local.sleep_on();
-    let Figures { counts, deferred, totals, inherited, sole_consumer, head_timestamp, sites, log, checkpoint, damage } =
-        figures;
+    let Figures {
+        counts,
+        deferred,
+        groups,
+        totals,
+        inherited,
+        sole_consumer,
+        head_timestamp,
+        sites,
+        log,
+        checkpoint,
+        damage,
+    } = figures;
     let Counts { ready, unacked, bytes, consumers, wanting } = counts;
     let assignment = local.assignment()?;
     let leading = local.is_leading();
@@ -148,6 +161,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         unacked,
         bytes,
         deferred,
+        groups,
         consumers,
         wanting,
         sole_consumer,

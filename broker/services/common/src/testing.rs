@@ -62,6 +62,7 @@ pub fn status(queue: QueueId) -> QueueStatus {
         lagging: Vec::new(),
         lags: Vec::new(),
         deferred: 0,
+        groups: 0,
         totals: Totals::default(),
         inherited: Totals::default(),
     }

@@ -216,6 +216,15 @@ pub fn messages(entry: &Bytes) -> Result<Vec<(Offset, Message)>, RecordError> {
     Ok(messages)
 }
 
+/// Visits the [`messages`] of an encoded entry without taking references to it.
+///
+/// # Errors
+/// [`RecordError`]: the entry is shorter than its lengths say.
+pub fn rows<'a>(entry: &'a Bytes, mut visit: impl FnMut(Offset, Row<'a>)) -> Result<(), RecordError> {
+    let head = Head::read(entry)?;
+    Ok(head.rows(entry, |nth, row| visit(Offset(head.first_offset.0.saturating_add(u64::from(nth))), row))?)
+}
+
 /// Verifies an encoded entry's checksum.
 ///
 /// # Errors

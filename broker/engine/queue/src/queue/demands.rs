@@ -79,10 +79,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Makes messages leave from the head of the queue until it is within its length limits.
     pub fn take_excess(&mut self, rules: &Rules) -> Vec<u64> {
         let mut excess = Vec::new();
-        while rules.max_length.is_some_and(|max| self.ready.len() > max)
-            || rules.max_bytes.is_some_and(|max| self.ready.body_bytes() > max)
+        while rules.max_length.is_some_and(|max| self.ready.all().len() > max)
+            || rules.max_bytes.is_some_and(|max| self.ready.all().body_bytes() > max)
         {
-            let Some((offset, _)) = self.ready.pop() else { break };
+            let Some(offset) = self.ready.drop_head() else { break };
             self.leaving.insert_one(offset);
             excess.push(offset);
         }
@@ -105,13 +105,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Bytes of the bodies of ready messages, if a rule limits them; otherwise 0.
     #[must_use]
     pub fn body_bytes(&self) -> u64 {
-        self.ready.body_bytes()
+        self.ready.all().body_bytes()
     }
 
     /// The mean body size of all messages, ready or not, if a rule limits bytes; otherwise 0.
     #[must_use]
     pub fn mean_body_size(&self) -> u64 {
-        self.ready.mean_body_size()
+        self.ready.all().mean_body_size()
     }
 
     /// Makes this message leave, and ends its hold if there is one. False if it is leaving already,

@@ -21,9 +21,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         };
         let leaving = self.holds.values().filter(|hold| hold.stage != Stage::Held).count() as u64;
         let returning = self.holds.values().filter(|hold| hold.stage == Stage::Returning).count() as u64;
-        let live = self.leaving.iter().all(|range| self.ready.first_from(range.start).is_none_or(|at| at >= range.end));
+        let live = self.leaving.iter().all(|range| self.first_ready_from(range.start).is_none_or(|at| at >= range.end));
         let rules = [
             (self.holds.keys().all(held), "who has a message has it alone"),
+            (self.ready.is_consistent(), "only the first message of a group is unblocked"),
             (live, "what leaves is not ready"),
             (leaving == self.leaving_holds, "what leaves its holder is counted"),
             (returning == self.returning_holds, "returns under way are counted"),

@@ -1,7 +1,7 @@
 //! The queue itself: which messages are ready, held or leaving, and whether it is open after a
 //! takeover. `demands` applies the queue's rules to messages, `reserved` handles messages reserved
 //! for other sites, `resting` those that nobody gets for a while, and `notices` knows which messages
-//! publishers want to hear of.
+//! publishers want to hear of. `groups` has the operations for message groups.
 //!
 //! A message is in exactly one place: *ready* (nobody has it), *held* (a consumer or a get has it),
 //! or *leaving* (its settle or return is on its way into the log). It is leaving until that record
@@ -9,6 +9,7 @@
 
 mod consumers;
 mod demands;
+mod groups;
 mod invariants;
 mod notices;
 mod reserved;
@@ -20,10 +21,11 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::consumers::{Consumers, Window};
-use crate::lanes::Lanes;
+use crate::ready::Ready;
 use crate::rules::{Kind, Rules};
 use crate::sizes::Sizes;
 use crate::timetable::Timetable;
+pub use groups::{GroupSummary, TopGroups};
 pub use invariants::Violation;
 use notices::Notices;
 use reserved::Reserved;
@@ -66,8 +68,8 @@ pub struct Counts {
     pub consumers: u32,
     /// Bytes of all messages. In a long queue this can be an estimate.
     pub bytes: u64,
-    /// Whether nothing is ready and a consumer has room. Consumers with a negative priority, such
-    /// as federation's links, do not count, as they take only what others leave.
+    /// Whether no message can be delivered and a consumer has room. Consumers with a negative priority,
+    /// such as federation's links, do not count, as they take only what others leave.
     pub wanting: bool,
 }
 
@@ -122,7 +124,7 @@ pub struct Arrival {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub struct Queue<K> {
-    ready: Lanes,
+    ready: Ready,
     /// Messages that nobody can get any more: their settle is on its way into the log, or follows
     /// once they have been moved to an exchange.
     leaving: RangeSet,
@@ -163,7 +165,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         next: u64,
         inherited: u64,
     ) -> Self {
-        let (mut ready, live) = (Lanes::new(next), RangeSet::from_iter(live));
+        let (mut ready, live) = (Ready::new(next), RangeSet::from_iter(live));
         live.iter().for_each(|range| ready.insert_range(range));
         Self {
             ready,
@@ -191,6 +193,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             self.holds.shrink_to(3);
         }
         self.sizes.shrink();
+        self.ready.shrink();
     }
 
     /// Opens the queue, as all claims have arrived or are too late. Messages that nobody claimed
@@ -267,16 +270,16 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The ready message with the lowest offset, deliverable or not.
     #[must_use]
     pub fn first_ready(&self) -> Option<u64> {
-        self.ready.first()
+        self.ready.all().first()
     }
 
     /// The lowest ready message that is not below `offset`.
     #[must_use]
     pub fn first_ready_from(&self, offset: u64) -> Option<u64> {
-        self.ready.first_from(offset)
+        self.ready.all().first_from(offset)
     }
 
-    /// The next message in order of delivery, deliverable or not.
+    /// The next message in order of delivery, deliverable or not. Messages that wait for their group are skipped.
     #[must_use]
     pub fn head(&self) -> Option<u64> {
         self.ready.head()
@@ -488,11 +491,11 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         // In a delay queue all messages wait alike.
         let (waiting, resting) = if self.resting.in_room { (self.resting.len(), 0) } else { (0, self.resting.len()) };
         Counts {
-            ready: self.ready.len() + waiting,
+            ready: self.ready.all().len() + waiting,
             unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + resting,
             consumers: self.consumers.attached(),
             bytes: self.sizes.bytes(),
-            wanting: self.ready.is_empty() && self.consumers.is_wanting(),
+            wanting: self.ready.unblocked().is_empty() && self.consumers.is_wanting(),
         }
     }
 

@@ -138,10 +138,11 @@ impl Reserved {
 
 impl<K: Copy + Eq + Hash> Queue<K> {
     /// How many more messages to reserve for a site: as many as its links have room for, and only
-    /// while no consumer here has room.
+    /// while no consumer here has room. A queue with message groups reserves nothing, because another site
+    /// acknowledges a message before its consumer has processed it.
     #[must_use]
     pub fn wanted_by(&self, site: u32) -> u64 {
-        if !self.open || self.has_room() {
+        if !self.open || self.has_room() || self.has_groups() {
             return 0;
         }
         let at_hand = self.reserved.sites.get(site as usize).map_or(0, |site| site.waiting.len() + site.coming);

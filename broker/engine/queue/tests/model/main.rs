@@ -6,7 +6,8 @@ mod naive;
 
 use naive::{Model, ModelConsumer, ModelMessage, Place, SITES, WINDOW, site_of};
 use proptest::prelude::*;
-use warren_queue::{Arrival, Leave, Options, Queue, Rules, Window};
+use warren_message::GroupKey;
+use warren_queue::{Arrival, Leave, Membership, Options, Queue, Rules, Window};
 
 /// A message to publish: priority, time to live, size of its body.
 type Coming = (u8, Option<u8>, u8);
@@ -52,6 +53,10 @@ enum Step {
     GiveUp(u32),
     /// The record of it is committed.
     Reclaimed(u8),
+    /// Changes the group key, and whether groups are held.
+    Regroup(Option<GroupKey>, bool),
+    /// Assigns the next messages to these groups.
+    Assign(Vec<Option<u64>>),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -88,7 +93,13 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::TakeUnsent),
         1 => (0..SITES).prop_map(Step::GiveUp),
         4 => message().prop_map(Step::Reclaimed),
+        1 => (group_key(), prop::bool::weighted(0.3)).prop_map(|(key, is_held)| Step::Regroup(key, is_held)),
+        6 => prop::collection::vec(prop::option::weighted(0.8, 0u64..3), 1..9).prop_map(Step::Assign),
     ]
+}
+
+fn group_key() -> impl Strategy<Value = Option<GroupKey>> {
+    prop::option::of(prop_oneof![4 => Just(GroupKey::Id), 1 => Just(GroupKey::RoutingKey)])
 }
 
 /// Half of the queues have no rules.
@@ -115,12 +126,14 @@ proptest! {
     #[test]
     fn behaves_like_the_naive_queue(
         rules in rules(),
+        groups in group_key(),
         theirs in prop::collection::btree_map(0u64..6, 0..SITES, 0..3),
         steps in prop::collection::vec(step(), 1..120),
     ) {
         let mut queue: Queue<u8> = Queue::new(WINDOW, [0..6u64], 6, 3);
-        queue.adopt(&rules);
         let plain = rules == Rules::default();
+        let rules = Rules { groups, ..rules };
+        queue.adopt(&rules);
         let mut model = Model { next: 6, inherited: 3, now: 100, rules, ..Model::default() };
         let inherited = ModelMessage::default();
         model.messages = (0..6).map(|o| (o, inherited)).collect();
@@ -145,6 +158,21 @@ proptest! {
                         let lane = priority.min(model.rules.max_priority + u8::from(model.rules.two_priorities));
                         model.messages.insert(model.next, ModelMessage { lane, due, body, ..inherited });
                         model.next += 1;
+                    }
+                }
+                Step::Regroup(groups, hold_groups) => {
+                    if groups != model.rules.groups {
+                        model.assigned = 0;
+                        model.messages.values_mut().for_each(|m| m.group = None);
+                    }
+                    model.rules = Rules { groups, hold_groups, ..model.rules };
+                    queue.adopt(&model.rules);
+                }
+                Step::Assign(groups) => {
+                    let groups = groups.into_iter().filter(|_| model.rules.groups.is_some());
+                    for ((o, m), group) in model.messages.range_mut(model.assigned..).zip(groups) {
+                        queue.assign_group(*o, group.map(|hash| Membership { hash, name: b"", published: 0 }));
+                        (m.group, model.assigned) = (group, o + 1);
                     }
                 }
                 Step::Watermark(to) => {
@@ -354,6 +382,10 @@ proptest! {
             let unacked = model.messages.values().filter(unacked).count() as u64;
             prop_assert_eq!((counts.ready, counts.unacked), (model.ready().count() as u64, unacked));
             prop_assert_eq!(queue.head(), model.head());
+            let depths = [0, 1, 2].map(|hash| model.messages.values().filter(|m| m.group == Some(hash)).count() as u64);
+            prop_assert_eq!([0, 1, 2].map(|hash| queue.any_group(|other| other == hash)), depths.map(|depth| depth > 0));
+            let deepest = queue.top_groups(1).deepest.first().map_or(0, |group| group.messages);
+            prop_assert_eq!(Some(deepest), depths.into_iter().max());
             prop_assert_eq!(queue.first_ready(), model.ready().map(|(o, _)| o).min());
             if model.rules.max_bytes.is_some() {
                 prop_assert_eq!(queue.body_bytes(), model.bodies());

@@ -63,6 +63,7 @@ pub(super) struct ModelMessage {
     pub(super) unsent: bool,
     /// Its holder is the first link that got it.
     pub(super) first: bool,
+    pub(super) group: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -88,6 +89,8 @@ pub(super) struct Model {
     /// Every time that a message was given for the end of its rest.
     pub(super) wakes: BTreeSet<(u64, u64)>,
     pub(super) next: u64,
+    /// The queue knows the groups of the messages below this offset.
+    pub(super) assigned: u64,
     pub(super) watermark: u64,
     pub(super) open: bool,
     pub(super) inherited: u64,
@@ -169,11 +172,23 @@ impl Model {
         self.messages.iter().filter(|(_, m)| m.place == Place::Ready).map(|(o, m)| (*o, m))
     }
 
+    /// Whether the message has to wait for its group, or for its group to be known.
+    pub(super) fn is_blocked(&self, offset: u64) -> bool {
+        let waits =
+            |group| self.rules.hold_groups || self.messages.range(..offset).any(|(_, m)| m.group == Some(group));
+        self.rules.groups.is_some() && (offset >= self.assigned || self.messages[&offset].group.is_some_and(waits))
+    }
+
     pub(super) fn head(&self) -> Option<u64> {
+        self.first_of(|offset| !self.is_blocked(offset))
+    }
+
+    fn first_of(&self, counts: impl Fn(u64) -> bool) -> Option<u64> {
+        let mut ready = self.ready().filter(|(o, _)| counts(*o));
         if self.rules.two_priorities && (self.next - self.ready().count() as u64) % 3 == 2 {
-            return self.ready().next().map(|(o, _)| o);
+            return ready.next().map(|(o, _)| o);
         }
-        self.ready().min_by_key(|(o, m)| (Reverse(m.lane), *o)).map(|(o, _)| o)
+        ready.min_by_key(|(o, m)| (Reverse(m.lane), *o)).map(|(o, _)| o)
     }
 
     pub(super) fn deliverable(&self) -> Option<u64> {
@@ -232,7 +247,7 @@ impl Model {
 
     /// As many messages as the site's links have room for, and only if no consumer here has room.
     pub(super) fn wanted_by(&self, site: u32) -> u64 {
-        if !self.open || self.next_consumer().is_some() {
+        if !self.open || self.next_consumer().is_some() || self.rules.groups.is_some() {
             return 0;
         }
         let room = |c: &ModelConsumer| {
@@ -328,7 +343,7 @@ impl Model {
         while self.rules.max_length.is_some_and(|max| self.ready().count() as u64 > max)
             || self.rules.max_bytes.is_some_and(|max| self.bodies() > max)
         {
-            let Some(head) = self.head() else { break };
+            let Some(head) = self.first_of(|_| true) else { break };
             self.place(head, Place::Leaving);
             excess.push(head);
         }

@@ -104,7 +104,7 @@ impl Leader {
                 self.outboxes.to(key.process).returned.push(offset);
             }
             self.retries.returned(queue, &self.rules, (offset, count), cluster.wall.max(queue_state.time()));
-            if self.rules.max_returns_in_place.is_some_and(|max| count > max) {
+            if queue.moves_to_back(offset.0, count, &self.rules) {
                 queue.move_to_back(offset.0);
             }
         }

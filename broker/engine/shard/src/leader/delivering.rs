@@ -27,9 +27,10 @@ impl Leader {
                     let delivery = Delivery { consumer: key, offset, count, redelivered, reservation: None, message };
                     ToEntry::Got { delivery, ready: queue.counts().ready }
                 }
-                // There is a message, but it lies above the watermark or its body is still being
-                // read.
-                None if !delayed && queue.first_ready().is_some() => return,
+                // There is a message, but it lies above the watermark or its body or its group is
+                // still being read.
+                None if !delayed && queue.head().is_some() => return,
+                None if queue.has_groups() && self.intake.has_more() => return,
                 None => {
                     self.totals.got_nothing += 1;
                     ToEntry::Empty { key, ready: 0 }

@@ -110,7 +110,7 @@ impl Departed {
             }
         }
         if !offsets.is_empty() {
-            propose_return(offsets, false, rules, log);
+            propose_return(offsets, false, queue, rules, log);
         }
         (consumed, dead)
     }

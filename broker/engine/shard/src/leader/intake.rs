@@ -1,6 +1,6 @@
-//! What the rules of a queue need to know about its messages: priority, due time, body size and
-//! deduplication key. It is read from each entry when that commits. For inherited messages, and for entries that are no
-//! longer in memory, it is learned by reading the log in order. Messages become ready in order, so
+//! What the rules of a queue need to know about its messages: priority, due time, body size, group and
+//! deduplication key. It is read from each entry when that commits. For inherited messages, and for entries
+//! that are no longer in memory, it is learned by reading the log in order. Messages become ready in order, so
 //! those behind an unread one wait for it.
 //!
 //! A queue without such rules, whose messages have neither a time to live, a high priority nor a
@@ -10,10 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{BareFormat, Envelope, Message};
-use warren_queue::{Arrival, Kind, Queue, Rules};
+use warren_message::block::Row;
+use warren_message::{BareFormat, Envelope, GroupKey, Message, group_hash};
+use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 
@@ -34,7 +36,7 @@ pub(super) struct Intake {
     pub(super) keys: QueuedKeys,
 }
 
-/// Whether these rules need to examine every message.
+/// Whether these rules need the envelope of every message.
 fn asks(rules: &Rules) -> bool {
     rules.max_priority > 0
         || rules.message_ttl.is_some()
@@ -45,8 +47,8 @@ fn asks(rules: &Rules) -> bool {
 
 /// The rules that decide what is learned about each message. If these stay the same, no message has
 /// to be examined again.
-fn asked(rules: &Rules) -> (Option<u64>, bool) {
-    (rules.message_ttl, rules.max_bytes.is_some())
+fn asked(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>) {
+    (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref())
 }
 
 impl Intake {
@@ -74,12 +76,15 @@ impl Intake {
             && asked(&before) != asked(&self.rules)
         {
             queue.forget_times();
+            // Groups are assigned in order, so a read that is under way must not overtake older messages.
+            self.seek = Seek::default();
             self.learn_later(queue_state);
         }
     }
 
     fn learn_later(&mut self, queue_state: &QueueState) {
-        let later = if asks(&self.rules) { queue_state.live() } else { queue_state.expiring() };
+        let is_all = asks(&self.rules) || self.rules.groups.is_some();
+        let later = if is_all { queue_state.live() } else { queue_state.expiring() };
         later.iter().for_each(|range| self.todo.insert(range));
     }
 
@@ -119,9 +124,17 @@ impl Intake {
         bare: &BareFormat,
     ) {
         let offsets = first..first + weights.len() as u64;
+        let is_plain = !expiring && !asks(&self.rules);
         match entry {
             _ if !self.todo.is_empty() => self.todo.insert(offsets),
-            _ if !expiring && !asks(&self.rules) => queue.published(first, weights),
+            _ if is_plain && self.rules.groups.is_none() => queue.published(first, weights),
+            Some(entry) if is_plain => {
+                queue.published(first, weights);
+                let time = record::time(entry).unwrap_or_default();
+                if record::rows(entry, |offset, row| self.assign_group(queue, bare, (time, offset.0, &row))).is_err() {
+                    self.todo.insert(offsets);
+                }
+            }
             Some(entry) => each(entry, |time, offset, message| self.examine(queue, bare, (time, offset, message))),
             None => self.todo.insert(offsets),
         }
@@ -175,10 +188,18 @@ impl Intake {
             return;
         }
         queue.arrived(arrival(rules, stored, &envelope));
+        self.assign_group(queue, bare, (time, offset, &message.row()));
         // Publishers are not notified about a delay queue.
         if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
             queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));
         }
+    }
+
+    fn assign_group(&self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Row<'_>)) {
+        let (Some(key), (published, offset, message)) = (&self.rules.groups, stored) else { return };
+        let is_forgotten = mutation::on(Mutation::ForgetGroups) && offset < self.inherited;
+        let name = bare.group_name(key, message).filter(|_| !is_forgotten);
+        queue.assign_group(offset, name.as_deref().map(|name| Membership { hash: group_hash(name), name, published }));
     }
 }
 

@@ -187,12 +187,12 @@ impl Leader {
                     self.retries.returning(&self.rules, &counting);
                 }
                 if !counting.is_empty() {
-                    let entry = propose_return(counting, unused, &self.rules, log);
+                    let entry = propose_return(counting, unused, queue, &self.rules, log);
                     self.questions.returning(from, entry);
                 }
                 self.kill(from, &dead, Reason::DeliveryLimit, log);
             }
-            ToLeader::Get { key } => self.questions.ask(from, Question::Get(key), queue.first_ready().is_none()),
+            ToLeader::Get { key } => self.questions.ask(from, Question::Get(key), queue.head().is_none()),
             ToLeader::Purge { request } => self.questions.ask(from, Question::Purge(request), false),
             ToLeader::Count { request } => self.questions.ask(from, Question::Count(request), false),
             ToLeader::Close { request, if_unused, if_empty } => {
@@ -301,7 +301,10 @@ impl Leader {
                 _ => {}
             }
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
-            log.propose(Proposal::Settle { offsets, reason });
+            let entry = log.propose(Proposal::Settle { offsets, reason });
+            if queue.has_groups() {
+                self.questions.returning(from, entry);
+            }
         }
     }
 

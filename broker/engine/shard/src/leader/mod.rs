@@ -15,6 +15,7 @@
 //! - `statistics` reads the sizes of inherited messages and the timestamp of the next one
 //! - `succession` keeps the order of consumers across a change of the leader
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
+//! - `groups` answers queries about message groups
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
@@ -25,6 +26,7 @@ mod delivering;
 mod demand;
 mod departed;
 mod gate;
+mod groups;
 mod held_publishes;
 mod intake;
 mod log;
@@ -274,7 +276,7 @@ impl Leader {
             || self.questions.wants_ticks()
             || self.left_unused
             || self.is_closed()
-            || (queue.first_ready().is_some() && (queue.has_room() || self.is_wanted_elsewhere()))
+            || (queue.head().is_some() && (queue.has_room() || self.is_wanted_elsewhere()))
             || self.has_for_links()
     }
 

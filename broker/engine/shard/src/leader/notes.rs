@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use warren_queue::{Reason, Rules};
+use warren_queue::{Queue, Reason, Rules};
+use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::Note;
@@ -19,19 +20,25 @@ const LEAVING: [Reason; 6] =
 
 /// Proposes the return of messages with their new delivery counts, and notes on where they go.
 /// Returns the entry that holds the return.
-pub(super) fn propose_return(offsets: Vec<(Offset, u32)>, by_client: bool, rules: &Rules, log: &mut Log<'_>) -> Index {
+pub(super) fn propose_return(
+    offsets: Vec<(Offset, u32)>,
+    by_client: bool,
+    queue: &Queue<ConsumerKey>,
+    rules: &Rules,
+    log: &mut Log<'_>,
+) -> Index {
     let returned = offsets.iter().map(|(offset, count)| (offset.0, *count));
-    let note = match (rules.retry.filter(|_| by_client), rules.max_returns_in_place) {
+    let note = match rules.retry.filter(|_| by_client) {
         _ if !rules.format_3 => None,
-        (Some(retry), _) => {
+        Some(retry) => {
             let pause = |(offset, count)| (offset, log.clock.wall.saturating_add(retry.pause(count)));
             Some(Note::Paused(returned.map(pause).collect()))
         }
-        (None, Some(max)) => {
-            let moved: Vec<u64> = returned.filter(|(_, count)| *count > max).map(|(offset, _)| offset).collect();
+        None => {
+            let moved = returned.filter(|(offset, count)| queue.moves_to_back(*offset, *count, rules));
+            let moved: Vec<u64> = moved.map(|(offset, _)| offset).collect();
             (!moved.is_empty()).then_some(Note::MovedBack(moved))
         }
-        (None, None) => None,
     };
     let entry = log.propose(Proposal::Return { offsets });
     if let Some(note) = note {

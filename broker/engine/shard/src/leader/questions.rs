@@ -3,7 +3,8 @@
 //! A client that returns or publishes a message and then asks must find the message in its place.
 //! So a question waits until the returns and publishes that its process sent before are committed.
 //! If other messages are ready, a get waits only for the publishes of its own channel and for the
-//! returns. Settled messages are gone immediately, so nothing waits for settles.
+//! returns. Settled messages are gone immediately, so nothing waits for settles, except in a queue with
+//! message groups: there a settle counts as a return, because it unblocks the next message.
 //!
 //! While the queue is closed, nothing is answered: the queue is about to be deleted, and then these
 //! requests fail.

@@ -154,8 +154,9 @@ impl Leader {
             return;
         }
         let Some(queue) = &mut self.queue else { return };
-        // A consumer that has room is waiting only for the next body or for the watermark.
-        if queue.has_room() {
+        // A consumer that has room is waiting only for the next body or for the watermark, unless all
+        // messages wait for their groups.
+        if queue.has_room() && queue.head().is_some() {
             return;
         }
         let excess = queue.take_excess(&self.rules);

@@ -427,7 +427,8 @@ impl LocalQueue {
         loop {
             if let Some(client) = &mut self.client {
                 client.flush(self.queue, &mut turn.effects.replies);
-                for message in client.take_out(is_remote, turn.cluster.settings) {
+                // The next message of a group waits for the acknowledgement, which must not be delayed.
+                for message in client.take_out(is_remote && self.rules.groups.is_none(), turn.cluster.settings) {
                     self.say_to_leader(message, turn);
                 }
             }

@@ -24,6 +24,8 @@ pub struct QueueStatus {
     pub bytes: u64,
     /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
     pub deferred: u64,
+    /// Leader only: the message groups that have messages in the queue.
+    pub groups: u64,
     /// Consumers on all nodes.
     pub consumers: u32,
     /// Consumers are waiting and no message is ready (leader only).

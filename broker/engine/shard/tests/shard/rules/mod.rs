@@ -2,6 +2,7 @@
 //! make room, come first, or are dropped.
 
 mod consumers;
+mod groups;
 mod messages;
 mod publishes;
 
@@ -39,6 +40,8 @@ struct Node {
     log: Vec<Bytes>,
     ticket: u64,
     reads: Vec<ReadRequest>,
+    /// The number of reads so far.
+    log_reads: usize,
     published: u64,
     /// The exchange to which it publishes.
     exchange: Bytes,
@@ -67,6 +70,7 @@ impl Node {
             log: Vec::new(),
             ticket: 0,
             reads: Vec::new(),
+            log_reads: 0,
             published: 0,
             exchange: Bytes::new(),
             numbers: 0,
@@ -133,6 +137,7 @@ impl Node {
                 self.log.extend(entries);
             }
         }
+        self.log_reads += effects.reads.len();
         self.reads.append(&mut effects.reads);
         self.requests.extend(effects.requests.drain(..).map(|(_, request)| request));
         self.heard.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));

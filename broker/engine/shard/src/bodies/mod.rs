@@ -1,8 +1,11 @@
 //! A bounded cache of the message bodies that are delivered next. While the queue is short, it is
 //! filled from entries as they commit; when the queue is long, by reads of the log ahead of the
 //! consumers.
+//!
+//! In a queue with message groups, a cached message may stay blocked indefinitely. Such messages are evicted,
+//! and read again when their turn comes.
 
-use std::collections::VecDeque;
+mod cache;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,6 +16,7 @@ use warren_replication::record;
 
 use crate::seek::{Seek, Wanted};
 use crate::settings::Settings;
+use cache::Cache;
 
 /// The bytes of bodies that all queues of the shard keep in memory.
 #[derive(Debug, Default)]
@@ -22,13 +26,16 @@ pub(crate) struct Budget {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bodies {
-    /// By ascending offset.
-    cached: VecDeque<(u64, Message)>,
+    cached: Cache,
     bytes: usize,
     /// Every ready message below this offset is, or was, in the cache.
     filled_to: u64,
     /// The message that a delivery is waiting for.
     missing: Option<u64>,
+    /// Bytes of entries that were taken in since blocked messages were last evicted.
+    unswept: usize,
+    /// `filled_to` at that time.
+    swept_to: u64,
     pub(crate) seek: Seek,
 }
 
@@ -36,25 +43,19 @@ impl Bodies {
     /// Removes and returns this message, if it is in the cache.
     #[inline]
     pub(crate) fn take(&mut self, offset: u64, budget: &mut Budget) -> Option<Message> {
-        let at = match self.cached.front() {
-            Some((first, _)) if *first == offset => 0,
-            _ => self.cached.binary_search_by_key(&offset, |(o, _)| *o).ok()?,
-        };
-        let weight = self.cached.get(at)?.1.weight();
-        self.bytes -= weight;
-        budget.used -= weight;
-        if at == 0 { self.cached.pop_front() } else { self.cached.remove(at) }.map(|(_, message)| message)
+        let message = self.cached.remove(offset)?;
+        self.bytes -= message.weight();
+        budget.used -= message.weight();
+        Some(message)
     }
 
     /// A copy of this message, if it is in the cache.
     pub(crate) fn get(&self, offset: u64) -> Option<Message> {
-        let at = self.cached.binary_search_by_key(&offset, |(o, _)| *o).ok()?;
-        self.cached.get(at).map(|(_, message)| message.clone())
+        self.cached.get(offset).cloned()
     }
 
     pub(crate) fn contains(&self, offset: u64) -> bool {
-        self.cached.front().is_some_and(|(first, _)| *first == offset)
-            || self.cached.binary_search_by_key(&offset, |(o, _)| *o).is_ok()
+        self.cached.get(offset).is_some()
     }
 
     /// A delivery waits for this message.
@@ -82,16 +83,38 @@ impl Bodies {
             return;
         }
         let Ok(messages) = record::messages(entry) else { return };
+        self.sweep(entry.len(), queue, budget, settings);
         for (offset, message) in messages {
-            self.push_back(offset.0, message, budget);
+            self.insert(offset.0, message, budget);
+            self.filled_to = offset.0 + 1;
         }
     }
 
-    fn push_back(&mut self, offset: u64, message: Message, budget: &mut Budget) {
-        self.bytes += message.weight();
-        budget.used += message.weight();
-        self.cached.push_back((offset, message));
-        self.filled_to = offset + 1;
+    /// Counts the bytes of entries that are about to be taken in. After each cache's worth, it evicts the
+    /// messages that have been blocked since the last time. Each of them keeps its whole entry in memory.
+    fn sweep(&mut self, bytes: usize, queue: &Queue<ConsumerKey>, budget: &mut Budget, settings: &Settings) {
+        if !queue.has_groups() {
+            return;
+        }
+        self.cached.scatter();
+        self.unswept += bytes;
+        if self.unswept >= settings.queue_cache {
+            let below = std::mem::replace(&mut self.swept_to, self.filled_to);
+            self.unswept = 0;
+            self.evict(budget, |offset| offset < below && queue.is_blocked(offset));
+        }
+    }
+
+    fn evict(&mut self, budget: &mut Budget, is_evicted: impl Fn(u64) -> bool) {
+        let freed = self.cached.evict(is_evicted);
+        self.bytes -= freed;
+        budget.used -= freed;
+    }
+
+    /// Whether a read has to stop filling the cache. One read's worth is kept even beyond the shard's limit, as
+    /// otherwise a shard whose cache is full would never deliver.
+    fn is_full(&self, budget: &Budget, settings: &Settings) -> bool {
+        self.bytes >= settings.queue_cache || (budget.used >= settings.shard_cache && self.bytes >= settings.read_bytes)
     }
 
     /// A ready message has left the queue, by a purge or a late settle.
@@ -127,6 +150,11 @@ impl Bodies {
         settings: &Settings,
     ) {
         let Some(want) = self.seek.answered(request) else { return };
+        // A cache that is full without the next message would otherwise cause one read per delivery.
+        if queue.has_groups() && queue.head() == Some(want) && self.is_full(budget, settings) {
+            self.evict(budget, |_| true);
+        }
+        self.sweep(entries.iter().map(Bytes::len).sum(), queue, budget, settings);
         let mut end = None;
         let mut reached = false;
         let mut full = false;
@@ -134,10 +162,7 @@ impl Bodies {
             let Ok(messages) = record::messages(entry) else { break };
             for (offset, message) in messages {
                 reached |= offset.0 >= want;
-                // One read's worth is kept even beyond the limits, as otherwise a shard whose cache
-                // is full would never deliver.
-                full |= self.bytes >= settings.queue_cache
-                    || (budget.used >= settings.shard_cache && self.bytes >= settings.read_bytes);
+                full |= self.is_full(budget, settings);
                 if full && offset.0 > want {
                     break;
                 }
@@ -159,24 +184,18 @@ impl Bodies {
         }
     }
 
+    #[inline]
     fn insert(&mut self, offset: u64, message: Message, budget: &mut Budget) {
-        let at = match self.cached.back() {
-            Some((last, _)) if *last >= offset => match self.cached.binary_search_by_key(&offset, |(o, _)| *o) {
-                Ok(_) => return,
-                Err(at) => at,
-            },
-            _ => self.cached.len(),
-        };
-        self.bytes += message.weight();
-        budget.used += message.weight();
-        self.cached.insert(at, (offset, message));
+        let weight = message.weight();
+        if self.cached.insert(offset, message) {
+            self.bytes += weight;
+            budget.used += weight;
+        }
     }
 
     /// Gives back the room of a burst that is over.
     pub(crate) fn rest(&mut self) {
-        if self.cached.is_empty() {
-            self.cached.shrink_to(4);
-        }
+        self.cached.shrink();
     }
 
     /// Drops everything.

@@ -1,0 +1,235 @@
+//! The groups of a queue's messages. Every message with a group is a *member* from its arrival until its
+//! settle is committed, and a group exists only while it has members.
+//!
+//! All members are in one list in publish order, where each links to the next member of its group. Adding and
+//! removing a member therefore allocates nothing, and never scans a group. A member takes 24 bytes.
+
+mod name;
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+
+use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
+
+use name::Name;
+
+/// The `published` of a member that has left.
+const GONE: u32 = u32::MAX;
+/// Spare capacity up to this many elements is kept until the queue is idle.
+const SPARE: usize = 1 << 16;
+/// The number of groups up to which [`Groups::candidates`] returns all of them.
+const SAMPLE: usize = 16_384;
+
+/// The group of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Membership<'a> {
+    /// The group's identity.
+    pub hash: u64,
+    /// The group's name, for statistics.
+    pub name: &'a [u8],
+    /// When the message was published, in milliseconds since 1970.
+    pub published: u64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Member {
+    offset: u64,
+    group: u64,
+    /// The distance to the group's next member in the list, which may be gone; 0 for the last.
+    next: u32,
+    /// In seconds since 1970, or [`GONE`].
+    published: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Group {
+    /// The position of the first member. It is never gone.
+    first: u64,
+    /// The position of the last member, which may be gone.
+    last: u64,
+    /// The number of members.
+    pub(crate) len: u64,
+    pub(crate) name: Name,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Groups {
+    /// By ascending offset. The first is never gone.
+    members: VecDeque<Member>,
+    /// The position of `members[0]`. Positions stay valid when members are removed from the front.
+    base: u64,
+    gone: usize,
+    by_hash: FxHashMap<u64, Group>,
+    /// The group that [`Self::any`] found last.
+    last_match: Cell<u64>,
+}
+
+impl Groups {
+    /// The number of groups.
+    pub(crate) fn len(&self) -> usize {
+        self.by_hash.len()
+    }
+
+    /// Adds a message behind all others. Returns whether it is the first of its group.
+    pub(crate) fn push(&mut self, offset: u64, Membership { hash, name, published }: Membership<'_>) -> bool {
+        let position = self.base + self.members.len() as u64;
+        let published = (published / 1_000).min(u64::from(GONE - 1)) as u32;
+        self.members.push_back(Member { offset, group: hash, next: 0, published });
+        let new = || Group { first: position, last: position, len: 0, name: Name::from(name) };
+        self.by_hash.entry(hash).or_insert_with(new).append(position, &mut self.members, self.base)
+    }
+
+    /// Whether a message is the first of its group; `None` if it is not a member.
+    pub(crate) fn is_first(&self, offset: u64) -> Option<bool> {
+        let index = self.find(offset)?;
+        Some(self.by_hash.get(&self.members[index].group)?.first == self.base + index as u64)
+    }
+
+    /// Removes a message. Returns the message that has thereby become the first of its group.
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<u64> {
+        let mut index = self.find(offset)?;
+        self.members[index].published = GONE;
+        self.gone += 1;
+        let Entry::Occupied(mut entry) = self.by_hash.entry(self.members[index].group) else { return None };
+        let (group, mut successor) = (entry.get_mut(), None);
+        group.len -= 1;
+        if group.len == 0 {
+            entry.remove();
+        } else if group.first == self.base + index as u64 {
+            while self.members[index].published == GONE && self.members[index].next > 0 {
+                index += self.members[index].next as usize;
+            }
+            group.first = self.base + index as u64;
+            successor = Some(self.members[index].offset);
+        }
+        self.reclaim();
+        successor
+    }
+
+    fn find(&self, offset: u64) -> Option<usize> {
+        // While all recent messages have a group, the index follows from the offset.
+        let from_back = usize::try_from(self.members.back()?.offset.checked_sub(offset)?).ok()?;
+        let guess = (self.members.len() - 1).checked_sub(from_back).filter(|at| self.members[*at].offset == offset);
+        let index = guess.or_else(|| self.members.binary_search_by_key(&offset, |member| member.offset).ok())?;
+        (self.members[index].published != GONE).then_some(index)
+    }
+
+    /// Frees the members that are gone. The list is rebuilt when they are the majority, at a constant cost per
+    /// removed member.
+    fn reclaim(&mut self) {
+        while self.members.pop_front_if(|member| member.published == GONE).is_some() {
+            self.base += 1;
+            self.gone -= 1;
+        }
+        if self.gone * 2 > self.members.len() {
+            self.members.retain(|member| member.published != GONE);
+            self.gone = 0;
+            // Not by iterating over the map, whose capacity may far exceed its length.
+            for member in &mut self.members {
+                member.next = 0;
+                self.by_hash.entry(member.group).and_modify(|group| group.len = 0);
+            }
+            for index in 0..self.members.len() {
+                if let Some(group) = self.by_hash.get_mut(&self.members[index].group) {
+                    group.append(self.base + index as u64, &mut self.members, self.base);
+                }
+            }
+        }
+        if self.members.capacity() > SPARE + self.members.len() * 4 {
+            self.members.shrink_to(self.members.len() * 2);
+        }
+        if self.by_hash.capacity() > SPARE + self.by_hash.len() * 4 {
+            self.by_hash.shrink_to(self.by_hash.len() * 2);
+        }
+    }
+
+    /// Frees the spare capacity of a burst that is over.
+    pub(crate) fn shrink(&mut self) {
+        self.members.shrink_to(self.members.len() * 2);
+        self.by_hash.shrink_to(self.by_hash.len() * 2);
+    }
+
+    /// The offset of a group's first member, and when it was published, in seconds since 1970.
+    pub(crate) fn first_of(&self, group: &Group) -> (u64, u32) {
+        let first = &self.members[(group.first - self.base) as usize];
+        (first.offset, first.published)
+    }
+
+    /// The first member of every group.
+    pub(crate) fn firsts(&self) -> impl Iterator<Item = u64> {
+        self.by_hash.values().map(|group| self.first_of(group).0)
+    }
+
+    /// Whether the hash of any group matches. A repeated call costs nothing while the last match exists.
+    pub(crate) fn any(&self, matches: impl Fn(u64) -> bool) -> bool {
+        let last = Some(self.last_match.get()).filter(|last| self.by_hash.contains_key(last));
+        let found = last.into_iter().chain(self.by_hash.keys().copied()).find(|hash| matches(*hash));
+        found.inspect(|hash| self.last_match.set(*hash)).is_some()
+    }
+
+    /// The groups among which to look for the deepest and the oldest, at a bounded cost. Of too many groups,
+    /// these are the ones of the oldest messages and of an even sample of all messages.
+    pub(crate) fn candidates(&self) -> Vec<&Group> {
+        if self.len() <= SAMPLE {
+            return self.by_hash.values().collect();
+        }
+        // A fixed stride would miss groups that publish in a regular pattern.
+        let stride = self.members.len() / SAMPLE;
+        let jitter = |nth: usize| ((nth as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % stride;
+        let indexes = (0..SAMPLE).flat_map(|nth| [nth, nth * stride + jitter(nth)]);
+        let mut hashes: Vec<u64> = indexes.map(|index| self.members[index].group).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        hashes.iter().filter_map(|hash| self.by_hash.get(hash)).collect()
+    }
+}
+
+impl Group {
+    /// Links the member at this position. Returns whether it is the first.
+    fn append(&mut self, position: u64, members: &mut VecDeque<Member>, base: u64) -> bool {
+        if self.len == 0 {
+            self.first = position;
+        } else {
+            members[(self.last - base) as usize].next = (position - self.last) as u32;
+        }
+        self.last = position;
+        self.len += 1;
+        self.len == 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(hash: u64) -> Membership<'static> {
+        Membership { hash, name: b"", published: 0 }
+    }
+
+    #[test]
+    fn groups_that_pass_a_blocked_one_leave_no_memory_behind() {
+        let mut groups = Groups::default();
+        assert_eq!([0, 1].map(|offset| groups.push(offset, of(0))), [true, false]);
+        for offset in 2..20_000 {
+            assert!(groups.push(offset, of(offset)));
+            assert_eq!(groups.remove(offset), None);
+        }
+        assert!(groups.members.capacity() <= 8 && groups.by_hash.capacity() <= 8, "{groups:?}");
+        assert_eq!((groups.remove(0), groups.remove(1), groups.len()), (Some(1), None, 0));
+    }
+
+    #[test]
+    fn the_sample_of_many_groups_includes_the_oldest_and_a_deep_one() {
+        let mut groups = Groups::default();
+        let count = 4 * SAMPLE as u64;
+        for offset in 0..count {
+            groups.push(offset, of(if offset > count / 2 && offset % 100 == 1 { u64::MAX } else { offset }));
+        }
+        let candidates = groups.candidates();
+        assert!(candidates.len() <= 2 * SAMPLE);
+        assert!(candidates.iter().any(|group| group.len > 300));
+        assert!(candidates.iter().any(|group| groups.first_of(group).0 == 0));
+    }
+}

@@ -1,0 +1,185 @@
+//! The ready messages, and which of them may be delivered next. Without message groups that is the head of
+//! the lanes. With groups, a ready message is *blocked* until it is the first of its group, and deliveries come
+//! from a second set of lanes that holds only the unblocked messages.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use warren_message::GroupKey;
+
+use crate::groups::{Groups, Membership};
+use crate::lanes::Lanes;
+use crate::rules::Rules;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Ready {
+    all: Lanes,
+    grouping: Option<Box<Grouping>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Grouping {
+    key: GroupKey,
+    /// See [`Rules::hold_groups`].
+    is_held: bool,
+    groups: Groups,
+    /// The groups of the messages below this offset are known. The others are blocked.
+    known: u64,
+    unblocked: Lanes,
+}
+
+impl Grouping {
+    fn is_blocked(&self, offset: u64) -> bool {
+        offset >= self.known || self.groups.is_first(offset).is_some_and(|is_first| !is_first || self.is_held)
+    }
+
+    /// Lets a message be delivered, if it is ready.
+    fn unblock(&mut self, offset: u64, all: &Lanes) {
+        let Some((lane, back)) = all.place(offset) else { return };
+        self.unblocked.insert(offset, lane);
+        if let Some(next) = back {
+            self.unblocked.move_to_back(offset, next);
+        }
+    }
+}
+
+impl Ready {
+    /// No ready messages, in a queue whose next message has this offset.
+    pub(crate) fn new(end: u64) -> Self {
+        Self { all: Lanes::new(end), grouping: None }
+    }
+
+    /// All ready messages, blocked or not.
+    pub(crate) fn all(&self) -> &Lanes {
+        &self.all
+    }
+
+    /// The messages that may be delivered.
+    pub(crate) fn unblocked(&self) -> &Lanes {
+        self.grouping.as_ref().map_or(&self.all, |grouping| &grouping.unblocked)
+    }
+
+    pub(crate) fn groups(&self) -> Option<&Groups> {
+        self.grouping.as_ref().map(|grouping| &grouping.groups)
+    }
+
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.all.contains(offset)
+    }
+
+    /// Applies changed rules. A new group key blocks all messages until their groups are assigned again.
+    pub(crate) fn adopt(&mut self, rules: &Rules) {
+        self.all.adopt(rules);
+        if self.grouping.as_ref().map(|grouping| &grouping.key) != rules.groups.as_ref() {
+            self.grouping = rules.groups.clone().map(|key| Box::new(Grouping { key, ..Grouping::default() }));
+        }
+        let Some(grouping) = &mut self.grouping else { return };
+        grouping.unblocked.adopt_priorities(rules);
+        if std::mem::replace(&mut grouping.is_held, rules.hold_groups) != rules.hold_groups {
+            let mut firsts: Vec<u64> = grouping.groups.firsts().collect();
+            firsts.sort_unstable();
+            for offset in firsts {
+                match rules.hold_groups {
+                    true => _ = grouping.unblocked.remove(offset),
+                    false => grouping.unblock(offset, &self.all),
+                }
+            }
+        }
+    }
+
+    /// See [`crate::Queue::assign_group`].
+    pub(crate) fn assign_group(&mut self, offset: u64, group: Option<Membership<'_>>) {
+        let Some(grouping) = self.grouping.as_mut().filter(|grouping| offset >= grouping.known) else { return };
+        grouping.known = offset + 1;
+        if group.is_none_or(|group| grouping.groups.push(offset, group) && !grouping.is_held) {
+            grouping.unblock(offset, &self.all);
+        }
+    }
+
+    /// The next message to deliver.
+    pub(crate) fn head(&self) -> Option<u64> {
+        self.unblocked().head(self.all.is_turn_of_oldest())
+    }
+
+    /// Removes the next message to deliver, and returns it with its lane.
+    #[inline]
+    pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {
+        let is_turn_of_oldest = self.all.is_turn_of_oldest();
+        let Some(grouping) = &mut self.grouping else { return self.all.pop(is_turn_of_oldest) };
+        grouping.unblocked.pop(is_turn_of_oldest).inspect(|(offset, _)| _ = self.all.remove(*offset))
+    }
+
+    /// Removes the message at the head of the queue, even if it is blocked.
+    pub(crate) fn drop_head(&mut self) -> Option<u64> {
+        self.all.head(self.all.is_turn_of_oldest()).inspect(|offset| _ = self.remove(*offset))
+    }
+
+    pub(crate) fn insert(&mut self, offset: u64, lane: u8) {
+        self.all.insert(offset, lane);
+        if let Some(grouping) = self.grouping.as_mut().filter(|grouping| !grouping.is_blocked(offset)) {
+            grouping.unblock(offset, &self.all);
+        }
+    }
+
+    /// Adds new messages without priority, whose body sizes are not counted.
+    pub(crate) fn insert_range(&mut self, range: Range<u64>) {
+        self.all.insert_range(range);
+    }
+
+    /// Removes one message. Returns its lane if it was ready.
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<u8> {
+        let lane = self.all.remove(offset)?;
+        if let Some(grouping) = &mut self.grouping {
+            grouping.unblocked.remove(offset);
+        }
+        Some(lane)
+    }
+
+    /// Removes all messages. Returns their ranges, ascending.
+    pub(crate) fn take_all(&mut self) -> Vec<Range<u64>> {
+        if let Some(grouping) = &mut self.grouping {
+            grouping.unblocked.take_all();
+        }
+        self.all.take_all()
+    }
+
+    /// See [`Lanes::move_to_back`]. The later messages of its group stay blocked.
+    pub(crate) fn move_to_back(&mut self, offset: u64, next: u64) {
+        self.all.move_to_back(offset, next);
+        if let Some(grouping) = &mut self.grouping {
+            grouping.unblocked.move_to_back(offset, next);
+        }
+    }
+
+    /// See [`Lanes::weigh`].
+    pub(crate) fn weigh(&mut self, offset: u64, body: u32) {
+        self.all.weigh(offset, body);
+    }
+
+    /// The message has left the queue, which unblocks the next one of its group.
+    #[inline]
+    pub(crate) fn forget(&mut self, offset: u64) {
+        self.all.forget(offset);
+        if let Some(grouping) = &mut self.grouping
+            && let Some(successor) = grouping.groups.remove(offset)
+            && !grouping.is_held
+        {
+            grouping.unblock(successor, &self.all);
+        }
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        if let Some(grouping) = &mut self.grouping {
+            grouping.groups.shrink();
+        }
+    }
+
+    /// Whether the unblocked messages are exactly those that the groups allow. Visits every ready message.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let Some(grouping) = &self.grouping else { return true };
+        let all = std::iter::successors(self.all.first(), |offset| self.all.first_from(offset + 1));
+        let expected: Vec<u64> = all.filter(|offset| !grouping.is_blocked(*offset)).collect();
+        expected.len() as u64 == grouping.unblocked.len()
+            && expected.iter().all(|offset| grouping.unblocked.contains(*offset))
+    }
+}

@@ -1,0 +1,129 @@
+//! Message groups.
+
+use warren_message::GroupKey;
+use warren_queue::Retry;
+
+use super::*;
+
+fn grouped() -> Rules {
+    Rules { groups: Some(GroupKey::Id), ..Rules::default() }
+}
+
+/// Publishes messages whose group is their first letter, or none if that is `-`.
+fn publish(node: &mut Node, bodies: &[&'static str]) -> Vec<ToChannel> {
+    let message = |body: &&'static str| {
+        let headers = (!body.starts_with('-')).then(|| FieldTable::from([("x-group-id", Value::from(&body[..1]))]));
+        let properties = PropertiesBuilder { headers, ..Default::default() }.encode();
+        node.published += 1;
+        (node.published, Message { body: Bytes::from_static(body.as_bytes()), properties, ..Message::default() })
+    };
+    let messages = bodies.iter().map(message).collect();
+    node.say(Local::Publish { session: Session::new(ME, 1, 1, 0), messages })
+}
+
+fn delivered(heard: &[ToChannel]) -> Vec<String> {
+    let body = |event: &ToChannel| match event {
+        ToChannel::Deliver { message, .. } => Some(String::from_utf8_lossy(&message.body).into_owned()),
+        _ => None,
+    };
+    heard.iter().filter_map(body).collect()
+}
+
+fn ack(node: &mut Node, offset: u64) -> Vec<String> {
+    delivered(&node.say(Local::Settle(vec![Offset(offset)], SettleReason::Acked)))
+}
+
+#[test]
+fn a_message_waits_until_the_settle_of_its_predecessor_is_committed() {
+    for format_3 in [false, true] {
+        let mut node = Node::new(Rules { format_3, ..grouped() });
+        node.consume();
+        assert_eq!(delivered(&publish(&mut node, &["a1", "a2", "-1", "b1", "-2", "a3"])), ["a1", "-1", "b1", "-2"]);
+        node.heard.clear();
+        node.turn([Input::Local(QUEUE, Local::Settle(vec![Offset(0)], SettleReason::Acked))]);
+        assert_eq!(delivered(&node.heard), [""; 0]);
+        node.settle_down();
+        assert_eq!(delivered(&node.heard), ["a2"]);
+        node.heard.clear();
+        node.elect();
+        assert_eq!(delivered(&node.heard), [""; 0], "the claimed message still blocks its group");
+        assert_eq!((node.status().groups, ack(&mut node, 1)), (2, vec!["a3".to_owned()]));
+    }
+}
+
+#[test]
+fn a_retry_delay_blocks_only_its_group_also_on_the_next_leader() {
+    let retry = Some(Retry { min: 1_000, max: None, multiplier: None });
+    let mut node = Node::new(Rules { retry, format_3: true, ..grouped() });
+    node.consume();
+    publish(&mut node, &["a1", "a2"]);
+    node.say(Local::Return(vec![Offset(0)]));
+    node.elect();
+    assert_eq!(delivered(&node.heard), [""; 0]);
+    assert_eq!(delivered(&publish(&mut node, &["b1"])), ["b1"]);
+    node.pass(1_100);
+    assert_eq!(delivered(&node.heard), ["a1"]);
+}
+
+#[test]
+fn a_message_that_is_requeued_forever_cannot_starve_other_groups() {
+    let mut node = Node::new(grouped());
+    node.consume_with(|spec| spec.prefetch = 1);
+    publish(&mut node, &["a1", "a2", "b1"]);
+    let next: Vec<String> = (0..21).flat_map(|_| delivered(&node.say(Local::Return(vec![Offset(0)])))).collect();
+    assert_eq!(next[19..], ["a1", "b1"]);
+    assert_eq!(ack(&mut node, 2), ["a1"]);
+}
+
+#[test]
+fn a_get_skips_blocked_messages_and_waits_for_its_own_acknowledgement() {
+    let mut node = Node::new(grouped());
+    publish(&mut node, &["a1", "a2", "b1"]);
+    assert_eq!([node.body(), node.body(), node.body()], ["a1", "b1", "-"]);
+    node.turn([Input::Local(QUEUE, Local::Settle(vec![Offset(0)], SettleReason::Acked))]);
+    assert_eq!(node.body(), "a2");
+}
+
+#[test]
+fn rules_enable_hold_and_disable_the_groups_of_a_backlog() {
+    let mut node = Node::new(Rules::default());
+    publish(&mut node, &["a1", "a2", "b1", "-1"]);
+    let change = |node: &mut Node, rules| {
+        node.rules = rules;
+        node.heard.clear();
+        node.catalog();
+        delivered(&node.heard)
+    };
+    change(&mut node, Rules { hold_groups: true, ..grouped() });
+    node.consume();
+    assert_eq!(node.ready(), 3);
+    assert_eq!(change(&mut node, grouped()), ["a1", "b1"]);
+    assert_eq!(change(&mut node, Rules::default()), ["a2"]);
+}
+
+#[test]
+fn a_length_limit_applies_while_consumers_wait_for_a_blocked_group() {
+    let mut node = Node::dead_lettering(Rules { max_length: Some(1), ..grouped() });
+    node.consume();
+    publish(&mut node, &["a1", "a2", "a3"]);
+    assert_eq!(node.moved(), moves(Reason::MaxLength, &["a2"]));
+    assert_eq!(ack(&mut node, 0), ["a3"]);
+}
+
+#[test]
+fn the_bodies_of_a_blocked_group_make_room_for_other_groups() {
+    let body = &*"a".repeat(100_000).leak();
+    let mut node = Node::new(grouped());
+    node.consume();
+    (0..60).for_each(|_| _ = publish(&mut node, &[body]));
+    assert_eq!(delivered(&publish(&mut node, &["b1"])), ["b1"]);
+    let before = node.log_reads;
+    for _ in 0..20 {
+        assert_eq!(delivered(&publish(&mut node, &["-1"])), ["-1"]);
+    }
+    assert_eq!(node.log_reads, before, "new messages are delivered from memory");
+    assert!((0..59).all(|offset| ack(&mut node, offset).len() == 1 && {
+        node.say(Local::Written(ConsumerKey { process: ME, connection: 1, channel: 1, number: 1 }, 100));
+        true
+    }));
+}
