@@ -34,6 +34,14 @@ pub(super) struct Args {
     /// Number of queues. Publishers and consumers are distributed across them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     queues: u32,
+    /// Spread the messages over this many message groups per queue (x-message-groups), and check each group's order
+    /// and exclusivity.
+    #[arg(long, value_name = "N", conflicts_with_all = ["no_ack", "moves"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    groups: Option<u32>,
+    /// Number of partitions per queue (x-partitions). Order is checked only with --groups.
+    #[arg(long, value_name = "N", conflicts_with = "moves", value_parser = clap::value_parser!(u32).range(1..=256))]
+    partitions: Option<u32>,
     /// Message body size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     size: usize,
@@ -134,6 +142,8 @@ fn workload(args: &Args) -> Workload {
     if let Some(kind) = &args.queue_type {
         arguments.push(("x-queue-type".to_owned(), Value::text(kind)));
     }
+    arguments.extend(args.groups.map(|_| ("x-message-groups".to_owned(), Value::Bool(true))));
+    arguments.extend(args.partitions.map(|count| ("x-partitions".to_owned(), Value::I64(count.into()))));
     Workload {
         uris: args.uri.clone(),
         topology: Topology {
@@ -144,6 +154,7 @@ fn workload(args: &Args) -> Workload {
         },
         publishers: args.publishers,
         consumers: args.consumers,
+        groups: args.groups,
         size: args.size,
         window: args.window,
         prefetch: args.prefetch,
@@ -174,6 +185,8 @@ struct Summary<'a> {
     publishers: usize,
     consumers: usize,
     queues: u32,
+    groups: Option<u32>,
+    partitions: Option<u32>,
     size: usize,
     window: usize,
     prefetch: u16,
@@ -189,6 +202,8 @@ impl<'a> Summary<'a> {
             publishers: args.publishers,
             consumers: args.consumers,
             queues: args.queues,
+            groups: args.groups,
+            partitions: args.partitions,
             size: args.size,
             window: args.window,
             prefetch: args.prefetch,
@@ -218,6 +233,9 @@ fn show(args: &Args, report: &Report) -> Result<(), CliError> {
         rows.push(row("delivered", report.delivered, report.deliver_rate, &report.end_to_end_latency));
     }
     output::table(["", "messages", "rate/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms"], rows)?;
+    if let Some(groups) = args.groups {
+        output::say(&format!("{}, overlapping {}", plural(u64::from(groups), "group"), report.overlapping))?;
+    }
     output::say(&format!(
         "attempted {}, rejected {}, lost {}, duplicated {}, out of order {}, redelivered {}, foreign {}",
         report.attempted,

@@ -59,6 +59,8 @@ pub struct Consumer {
     stamped: bool,
     /// Delivery tag of the last complete message.
     last_tag: u64,
+    /// With message groups: the deliveries of the current batch.
+    unacknowledged: Vec<Stamp>,
     outcome: ConsumerOutcome,
 }
 
@@ -83,6 +85,7 @@ impl Consumer {
             missing: 0,
             stamped: false,
             last_tag: 0,
+            unacknowledged: Vec::new(),
             outcome: ConsumerOutcome::default(),
         };
         let mut client = consumer.connect().await?;
@@ -141,6 +144,9 @@ impl Consumer {
         let before = self.last_tag;
         let now = self.shared.now();
         let taken = self.take(|| client.next_frame());
+        if let Some(groups) = &self.shared.groups {
+            self.unacknowledged.drain(..).for_each(|stamp| groups.acknowledged(&stamp));
+        }
         if self.last_tag > before {
             if !self.plan.no_ack {
                 client.out.ack(CHANNEL, self.last_tag, true);
@@ -194,6 +200,10 @@ impl Consumer {
             match Stamp::read(body).filter(|stamp| stamp.run == self.shared.run) {
                 Some(stamp) => {
                     fresh = self.outcome.deliveries.deliver(&stamp, deliver.redelivered);
+                    if let Some(groups) = &self.shared.groups {
+                        groups.delivered(&stamp);
+                        self.unacknowledged.push(stamp);
+                    }
                     if let Some(now) = now {
                         self.outcome.latencies.record(now.saturating_sub(stamp.intended));
                     }
@@ -242,6 +252,7 @@ mod tests {
             missing: 0,
             stamped: false,
             last_tag: 0,
+            unacknowledged: Vec::new(),
             outcome: ConsumerOutcome::default(),
         }
     }

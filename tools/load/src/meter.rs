@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use super::Groups;
+
 /// Latencies in nanoseconds, precise to three digits.
 #[derive(Clone, Debug)]
 pub struct Latencies(Option<Histogram<u64>>);
@@ -106,6 +108,8 @@ pub struct Shared {
     pub confirmed: AtomicU64,
     /// Distinct messages delivered.
     pub delivered: AtomicU64,
+    /// If set, publishers spread their messages over these groups, and consumers check them.
+    pub groups: Option<Groups>,
 }
 
 impl Shared {
@@ -121,7 +125,14 @@ impl Shared {
             attempted: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
             delivered: AtomicU64::new(0),
+            groups: None,
         }
+    }
+
+    /// The same with message groups. Their checks require consumers that acknowledge.
+    #[must_use]
+    pub fn with_groups(self, groups: Option<Groups>) -> Self {
+        Self { groups, ..self }
     }
 
     /// Nanoseconds since the run began.

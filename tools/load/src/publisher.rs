@@ -79,7 +79,8 @@ pub struct Publisher {
     endpoints: Endpoints,
     bodies: Bodies,
     publish: basic::Publish,
-    properties: Bytes,
+    /// Messages take these in turn: one for each group, or only one.
+    properties: Vec<Bytes>,
     /// Messages by delivery tag, beginning with the first unanswered one; its tag is `first_tag`.
     pending: VecDeque<Pending>,
     first_tag: u64,
@@ -104,11 +105,12 @@ impl Publisher {
         gaps: Vec<Arc<Gap>>,
     ) -> Result<PublisherOutcome, LoadError> {
         let delivery_mode = Some(if plan.persistent { 2 } else { 1 });
+        let plain = PropertiesBuilder { delivery_mode, ..Default::default() };
         let mut publisher = Self {
             endpoints: Endpoints::new(&plan.uris, plan.reconnect, plan.timeout),
             bodies: Bodies::new(plan.size),
             publish: basic::Publish { routing_key: plan.queue.clone(), ..Default::default() },
-            properties: PropertiesBuilder { delivery_mode, ..Default::default() }.encode(),
+            properties: shared.groups.as_ref().map_or_else(|| vec![plain.encode()], |groups| groups.properties(&plain)),
             pending: VecDeque::with_capacity(plan.window.min(1 << 20)),
             first_tag: 1,
             unanswered: 0,
@@ -166,7 +168,8 @@ impl Publisher {
         let stamp = Stamp { run: self.shared.run, publisher: self.plan.id, sequence, intended };
         let body = self.bodies.stamped(&stamp);
         let frame_max = client.frame_max();
-        client.out.publish(CHANNEL, &self.publish, &self.properties, &body, frame_max);
+        let properties = &self.properties[(sequence % self.properties.len() as u64) as usize];
+        client.out.publish(CHANNEL, &self.publish, properties, &body, frame_max);
     }
 
     async fn publish_all(&mut self, client: &mut Client, pace: Option<&Pace>) -> Result<(), LoadError> {

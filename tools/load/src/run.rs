@@ -13,7 +13,7 @@ use super::consumer::{Consumer, ConsumerOutcome, ConsumerPlan};
 use super::meter::{Counts, Quantiles};
 use super::publisher::{Publisher, PublisherOutcome, PublisherPlan};
 use super::topology::Topology;
-use super::{Deliveries, Latencies, LoadError, LoadFuture, Shared};
+use super::{Deliveries, Groups, Latencies, LoadError, LoadFuture, Shared};
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
@@ -27,6 +27,8 @@ pub struct Workload {
     pub publishers: usize,
     /// How many consumers.
     pub consumers: usize,
+    /// The number of message groups in each queue, if messages have groups.
+    pub groups: Option<u32>,
     /// Size of a body in bytes.
     pub size: usize,
     /// Limit of unconfirmed messages per publisher; 0 publishes without confirms.
@@ -78,8 +80,10 @@ pub struct Report {
     pub lost: u64,
     /// Deliveries of messages seen before.
     pub duplicated: u64,
-    /// Messages delivered after a later one of the same publisher.
+    /// Messages delivered after a later one of the same publisher, and of the same group if there are groups.
     pub out_of_order: u64,
+    /// Messages delivered while another one of their group was unacknowledged.
+    pub overlapping: u64,
     /// Deliveries marked as redelivered.
     pub redelivered: u64,
     /// Deliveries of messages that are not from this run.
@@ -97,10 +101,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether no message was lost, duplicated or out of order.
+    /// Whether no message was lost, duplicated, out of order or overlapping.
     #[must_use]
     pub fn is_correct(&self) -> bool {
-        self.lost == 0 && self.duplicated == 0 && self.out_of_order == 0
+        self.lost == 0 && self.duplicated == 0 && self.out_of_order == 0 && self.overlapping == 0
     }
 }
 
@@ -130,7 +134,9 @@ impl Workload {
         self.topology.declare(uri).await?;
         let run = Run {
             workload: self,
-            shared: Arc::new(Shared::new(run)),
+            shared: Arc::new(
+                Shared::new(run).with_groups(self.groups.map(|count| Groups::new(count, self.publishers))),
+            ),
             publishers: JoinSet::new(),
             consumers: JoinSet::new(),
             published: Vec::new(),
@@ -292,7 +298,12 @@ impl Run<'_> {
                 0
             },
             duplicated: deliveries.duplicated(),
-            out_of_order: deliveries.out_of_order(),
+            out_of_order: match &self.shared.groups {
+                Some(groups) => groups.out_of_order(),
+                None if self.workload.topology.has_partitions() => 0,
+                None => deliveries.out_of_order(),
+            },
+            overlapping: self.shared.groups.as_ref().map_or(0, Groups::overlapping),
             redelivered: deliveries.redelivered,
             foreign: deliveries.foreign,
             seconds: confirmed.seconds_since(&publish),

@@ -36,6 +36,12 @@ impl Topology {
         self.arguments.iter().any(|(name, value)| name == "x-queue-type" && value.as_str() == Some("stream"))
     }
 
+    /// Whether the queues have several partitions, so that only message groups keep their order.
+    #[must_use]
+    pub fn has_partitions(&self) -> bool {
+        self.arguments.iter().any(|(name, value)| name == "x-partitions" && value.as_i64() > Some(1))
+    }
+
     /// Declares the queues and empties them.
     ///
     /// # Errors
