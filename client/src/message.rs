@@ -15,6 +15,8 @@ use crate::trace;
 const DELAY: &str = "x-delay";
 /// The header whose values a de-duplicating queue or exchange remembers.
 const DEDUPLICATION: &str = "x-deduplication-header";
+/// The header that names a message's group.
+const GROUP: &str = "x-group-id";
 /// The W3C trace context, as OpenTelemetry's AMQP conventions name it.
 pub(crate) const TRACE_PARENT: &str = "traceparent";
 /// Which schema the body follows.
@@ -180,6 +182,13 @@ impl Message {
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Json>) -> Self {
         self.fields.headers.insert(name.into(), value.into());
         self
+    }
+
+    /// Sets the message group, in the header `x-group-id`. A queue with
+    /// [message groups](crate::Topology::message_groups) delivers each group's messages one at a time, in order.
+    #[must_use]
+    pub fn group(self, name: impl Into<String>) -> Self {
+        self.header(GROUP, name.into())
     }
 
     /// Names the schema that the body follows, in the header `schema-id`.
@@ -423,6 +432,12 @@ impl Delivery {
         self.fields.headers.get(name)
     }
 
+    /// The message group, if the publisher set the header `x-group-id` to a string.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        self.header(GROUP)?.as_str()
+    }
+
     /// The schema that the body follows, if the publisher named it.
     #[must_use]
     pub fn schema(&self) -> Option<&str> {
@@ -449,6 +464,7 @@ mod tests {
             .header("nested", serde_json::json!({"a": [1, true, null, "b"], "n": 2.5}))
             .trace_parent("00-1-2-01")
             .priority(3)
+            .group("customer-7")
             .expires_after(Duration::from_secs(2))
             .event("made");
         let Encoded { exchange, routing_key, properties, body } = message.encode().unwrap();
@@ -457,6 +473,7 @@ mod tests {
         let sent = message.clone().header(DEDUPLICATION, message.message_id());
         assert_eq!(got.fields, sent.fields);
         assert_eq!((got.event(), got.json::<Vec<u8>>().unwrap()), (Some("made"), vec![1, 2]));
+        assert_eq!((got.group(), got.header("x-group-id")), (Some("customer-7"), Some(&"customer-7".into())));
         // The same as an outbox keeps it.
         let kept = serde_json::to_string(&message.fields).unwrap();
         assert_eq!(serde_json::from_str::<Fields>(&kept).unwrap(), message.fields);

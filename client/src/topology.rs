@@ -87,6 +87,14 @@ impl Topology {
         self.argument("x-message-deduplication", true).argument("x-cache-ttl", millis(within))
     }
 
+    /// Enables message groups for the queue named last. The messages of a [group](crate::Message::group) are then
+    /// handled one at a time and in order, with any number of consumers and any
+    /// [concurrency](crate::Consumer::concurrency). This requires Warren.
+    #[must_use]
+    pub fn message_groups(self) -> Self {
+        self.argument("x-message-groups", true)
+    }
+
     /// Binds a queue to an exchange.
     #[must_use]
     pub fn bind(mut self, queue: impl Into<String>, exchange: impl Into<String>, key: impl Into<String>) -> Self {

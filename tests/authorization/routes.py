@@ -386,6 +386,7 @@ WARREN_ONLY = [
 
     get("queues?vhost=$vhost", in_vhost(MANAGEMENT, MANAGEMENT)),
     get("vhosts/$vhost/messages/$traced-message", OBSERVE, shows="$traced-queue"),
+    get("queues/$vhost/$queue/groups", USE),
     get(SCHEDULED, USE, shows="$scheduled-message"),
     put(f"{SCHEDULED}/$scheduled-message", {"delay": 80_000_000}, USE, refused_as=REFUSED_PUBLISH),
     delete(f"{SCHEDULED}/$cancelled-message", USE, needs=(schedule("$cancelled-message"),), refused_as=REFUSED_PUBLISH),
@@ -431,7 +432,7 @@ WARREN_ONLY = [
         "clients?kind=connections&of=all", "exchanges", "queues", "node", "timeline", "reach", "links", "standby",
         "traces?vhost=theirs-vhost&id=theirs-traced-message",
         "connection-names?numbers=" + ",".join(map(str, range(20))),
-        "scheduled?vhost=$vhost&exchange=$delayed-exchange",
+        "scheduled?vhost=$vhost&exchange=$delayed-exchange", "groups?vhost=$vhost&name=$queue",
         "brought?vhost=theirs-vhost&name=theirs-queue&cluster=1&queue=1")),
     delete("local/clients?user=missing", NODES_ONLY),
     delete("local/links?kind=shovel&vhost=theirs-vhost&name=missing", NODES_ONLY),

@@ -25,6 +25,7 @@ queues)
     run kept.py
     ;;
 failover)
+    run -m unittest groups
     run forming.py
     run released.py
     run failover.py --messages "$messages" --gap 5

@@ -22,6 +22,7 @@ use crate::standby::Update;
 pub use channel::{Local, ToChannel};
 pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
+pub use warren_queue::{GroupSummary, TopGroups};
 
 /// A queue's entry in the applied catalog, as far as a shard cares.
 #[derive(Clone, Debug, PartialEq, Eq)]

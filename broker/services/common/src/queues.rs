@@ -3,7 +3,7 @@
 use warren_broker::shard::{ScheduledMessage, Shards};
 use warren_broker::traces::Noted;
 use warren_replication::types::QueueId;
-use warren_shard::step::QueueStatus;
+use warren_shard::step::{QueueStatus, TopGroups};
 
 use crate::BoxFuture;
 
@@ -25,6 +25,9 @@ pub trait Queues: Send + Sync {
         limit: usize,
     ) -> BoxFuture<'_, Option<Vec<ScheduledMessage>>>;
 
+    /// Up to `limit` of a queue's deepest and oldest message groups. `None` unless this node leads the queue.
+    fn top_groups(&self, queue: QueueId, limit: usize) -> BoxFuture<'_, Option<TopGroups>>;
+
     /// The trace events that leaders on this node recorded for a `message-id`.
     fn traces(&self, id: &[u8]) -> Vec<Noted>;
 }
@@ -45,6 +48,10 @@ impl Queues for Shards {
         limit: usize,
     ) -> BoxFuture<'_, Option<Vec<ScheduledMessage>>> {
         Box::pin(Self::scheduled(self, queue, after, limit))
+    }
+
+    fn top_groups(&self, queue: QueueId, limit: usize) -> BoxFuture<'_, Option<TopGroups>> {
+        Box::pin(Self::top_groups(self, queue, limit))
     }
 
     fn traces(&self, id: &[u8]) -> Vec<Noted> {

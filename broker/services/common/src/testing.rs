@@ -277,6 +277,10 @@ impl Queues for FakeCluster {
         Box::pin(std::future::ready(Some(Vec::new())))
     }
 
+    fn top_groups(&self, _: QueueId, _: usize) -> BoxFuture<'_, Option<warren_shard::step::TopGroups>> {
+        Box::pin(std::future::ready(Some(Default::default())))
+    }
+
     fn traces(&self, _: &[u8]) -> Vec<Noted> {
         Vec::new()
     }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod drills;
+mod groups;
 mod queues;
 mod scheduled;
 mod standby;
@@ -13,6 +14,7 @@ use warren_config::Secret;
 
 pub use backup::*;
 pub use drills::*;
+pub use groups::*;
 pub use queues::*;
 pub use scheduled::*;
 pub use standby::*;

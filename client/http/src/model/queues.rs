@@ -204,6 +204,9 @@ pub struct LocalQueue {
     /// Dead letters, due messages and notifications that wait for a target queue or a route.
     #[serde(default)]
     pub deferred: u64,
+    /// Message groups that have messages in the queue.
+    #[serde(default)]
+    pub groups: u64,
     /// Messages dropped since the leader took over, by reason. Reasons without any are left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub discarded: BTreeMap<String, u64>,

@@ -234,6 +234,11 @@ impl Shards {
         statuses
     }
 
+    /// Up to `limit` of a queue's deepest and oldest message groups; `None` unless this node leads it.
+    pub async fn top_groups(&self, queue: QueueId, limit: usize) -> Option<warren_shard::step::TopGroups> {
+        self.of(queue).look(move |shard| shard.top_groups(queue, limit)).await
+    }
+
     /// The status of one queue of this node. The request is sent at once, before the future is
     /// polled, so a caller can ask for several queues and then wait for all answers together.
     pub fn status(&self, queue: QueueId) -> impl Future<Output = Option<QueueStatus>> + Send + use<> {

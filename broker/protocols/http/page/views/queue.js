@@ -1,4 +1,4 @@
-// One queue: message counts, replicas, charts, consumers, bindings and the effective policy.
+// One queue: message counts, replicas, charts, groups, consumers, bindings and the effective policy.
 
 import { ask, get, localUri, or, path } from '../lib/api.js';
 import { bind, bindings, shownArguments } from '../lib/bindings.js';
@@ -26,14 +26,16 @@ export default function queue(vhost, name) {
         may.use(vhost) ? or(get('policies/explain', { vhost, queue: name }), null) : null,
         cluster(),
       ]);
+      const groups = one.message_group_key && may.use(vhost) ? await or(get(`${where}/groups`), null) : null;
       return {
         one,
+        groups,
         bound,
         explained,
         down: view.nodes.filter((/** @type {any} */ node) => !node.alive).map((/** @type {any} */ node) => node.name),
       };
     },
-    show: (/** @type {any} */ { one, bound, explained, down }) => {
+    show: (/** @type {any} */ { one, groups, bound, explained, down }) => {
       const stats = one.message_stats;
       const discarded = one.messages_discarded ?? {};
       const isStream = one.type === 'stream';
@@ -59,11 +61,14 @@ export default function queue(vhost, name) {
           tile('Incoming', perSecond(stats.publish_details.rate)),
           tile('Deliver / get', perSecond(stats.deliver_get_details.rate)),
           tile('Consumers', number(one.consumers)),
+          Boolean(one.message_group_key) && tile('Groups', number(one.message_groups)),
           one.messages_deferred > 0 && tile('Deferred', number(one.messages_deferred)),
           ...Object.keys(discarded).map((reason) => tile(`Discarded: ${reason}`, number(discarded[reason]))),
         ),
         replicaSection(where, name, one, down),
         messages(one, stats),
+        groups && groupSection('Deepest groups', groups.deepest),
+        groups && groupSection('Oldest groups', groups.oldest),
         h(
           'section',
           null,
@@ -102,6 +107,25 @@ const exchangesOf = async (vhost) =>
 
 /** @param {string} name @param {string} value */
 const tile = (name, value) => h('div', { class: 'tile' }, h('span', null, name), h('b', null, value));
+
+/** @param {string} title @param {any[]} rows */
+const groupSection = (title, rows) =>
+  h(
+    'section',
+    null,
+    h('div', { class: 'heading' }, h('h2', null, title)),
+    table(
+      title,
+      [
+        { name: 'Group', small: true, show: (row) => h('code', null, row.name) },
+        { name: 'Messages', number: true, small: true, show: (row) => number(row.messages) },
+        { name: 'First message', show: (row) => row.state },
+        { name: 'Published', small: true, show: (row) => moment(row.oldest * 1000) },
+      ],
+      rows,
+      'No message in the queue has a group.',
+    ),
+  );
 
 /** @param {string} where @param {string} vhost @param {any} one */
 function actions(where, vhost, one) {

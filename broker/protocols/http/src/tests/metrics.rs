@@ -22,6 +22,7 @@ async fn metrics_are_public_and_include_queues() {
     served.cluster.set_statuses(vec![QueueStatus {
         ready: 5,
         deferred: 6,
+        groups: 4,
         totals: Totals {
             published: 9,
             delivered: 4,
@@ -43,6 +44,7 @@ async fn metrics_are_public_and_include_queues() {
         "warren_messages_discarded_total{reason=\"maxlen\"} 2",
         "warren_messages_discarded_total{reason=\"cycle\"} 0",
         "warren_queue_messages_discarded_total{vhost=\"/\",queue=\"orders\",reason=\"maxlen\"} 2",
+        "warren_queue_message_groups{vhost=\"/\",queue=\"orders\"} 4",
         "warren_queue_messages_deferred{vhost=\"/\",queue=\"orders\"} 6",
         "warren_messages_published_total 9",
         "warren_commit_seconds_bucket{le=\"0.001\"} 4",

@@ -2,6 +2,7 @@
 //! `rabbitmq.rs`, with RabbitMQ's.
 
 mod discards;
+mod groups;
 mod rabbitmq;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -53,6 +54,7 @@ impl Metrics {
             node(own, self);
             queues(own, self, &statuses, &led);
             discards::register(own, self, &led);
+            groups::register(own, self, &led);
             if let Some(lag) = standby_lag {
                 standby(own, lag);
             }

@@ -4,8 +4,10 @@
 //!
 //! - `row.rs`: a queue with Warren's own fields; `rabbitmq.rs`: RabbitMQ's fields
 //! - `reports.rs`: the reports of leaders; `change.rs`: declares, deletes and purges queues
+//! - `groups.rs`: the deepest and the oldest message groups
 
 pub(crate) mod change;
+pub(crate) mod groups;
 mod rabbitmq;
 pub(crate) mod reports;
 mod row;

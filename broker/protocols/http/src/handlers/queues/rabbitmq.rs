@@ -35,6 +35,9 @@ pub(crate) fn declared(
     say("policy", policy.name.into());
     say("operator_policy", policy.operator.into());
     say("effective_policy_definition", Value::Object(policy.definition));
+    if let Some(key) = catalog.policies().message_groups(queue) {
+        say("message_group_key", key.to_string().into());
+    }
     if kind == QueueType::Classic {
         if !matches!(queue.plan.placement, Placement::Local) {
             let synchronised: Vec<&String> = row.mirrors.iter().filter(|node| row.in_sync.contains(node)).collect();
@@ -99,7 +102,7 @@ pub(crate) fn counts(row: &QueueRow, local: &LocalQueue) -> Map<String, Value> {
         "messages_ready": ready, "messages_ready_details": {"rate": growth[0]},
         "messages_unacknowledged": unacked, "messages_unacknowledged_details": {"rate": growth[1]},
         "messages_persistent": messages,
-        "messages_deferred": local.deferred, "messages_discarded": local.discarded,
+        "messages_deferred": local.deferred, "messages_discarded": local.discarded, "message_groups": local.groups,
         "message_bytes": row.bytes, "message_bytes_ready": ready_bytes,
         "message_bytes_unacknowledged": row.bytes - ready_bytes.min(row.bytes), "message_bytes_persistent": row.bytes,
         "head_message_timestamp": head_timestamp,

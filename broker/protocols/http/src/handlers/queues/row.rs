@@ -42,6 +42,7 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
         }),
         head_timestamp: status.head_timestamp,
         deferred: status.deferred,
+        groups: status.groups,
         discarded: discarded.map(|(why, count)| (why.as_str().to_owned(), count)).collect(),
         sites: status.sites.into_iter().map(share).collect(),
     }

@@ -149,6 +149,7 @@ class ReliableMessagesTest {
             .header("tenant", "acme")
             .header("nested", Map.of("a", List.of(1, true, 2.5)))
             .traceParent("00-1-2-01")
+            .group("customer-7")
             .priority(3)
             .correlationId("before")
             .event("made")
@@ -163,6 +164,7 @@ class ReliableMessagesTest {
           .as(way)
           .containsEntry("tenant", "acme")
           .containsEntry("traceparent", "00-1-2-01")
+          .containsEntry("x-group-id", "customer-7")
           .containsEntry("nested", Map.of("a", List.of(1L, true, 2.5)));
       assertThat(got.getMessageProperties())
           .as(way)

@@ -30,6 +30,7 @@ public final class OutgoingMessage {
   private static final String DEDUPLICATION = "x-deduplication-header";
 
   private static final String TRACE_PARENT = "traceparent";
+  private static final String GROUP = "x-group-id";
   private static final String SCHEMA = "schema-id";
 
   /** The queue that gets notices of the message, and after how many milliseconds it is told of. */
@@ -114,6 +115,14 @@ public final class OutgoingMessage {
     Map<String, Object> more = new LinkedHashMap<>(headers);
     more.put(name, StoredProperties.header(name, value));
     return new OutgoingMessage(exchange, routingKey, properties, more, payload, isJson);
+  }
+
+  /**
+   * Sets the message group, in the header {@code x-group-id}. A queue with message groups delivers
+   * each group's messages one at a time, in order.
+   */
+  public OutgoingMessage group(String name) {
+    return header(GROUP, Objects.requireNonNull(name, "a group needs a name"));
   }
 
   /** Names the schema that the body follows, in the header {@code schema-id}. */

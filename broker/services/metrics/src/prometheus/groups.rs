@@ -1,0 +1,18 @@
+//! Metrics of message groups.
+
+use warren_shard::step::QueueStatus;
+
+use super::{Gauges, Metrics, QUEUES, Registry, gauge};
+
+/// `led` are the queues that the node leads.
+pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
+    let (of_queues, catalog) = (Gauges::default(), service.cluster.catalog());
+    for status in led.iter().filter(|status| status.groups > 0).take(QUEUES) {
+        let Some(queue) = catalog.queue(status.queue) else { continue };
+        let labels = vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())];
+        of_queues.get_or_create(&labels).inc_by(i64::try_from(status.groups).unwrap_or(i64::MAX));
+    }
+    let help = "Message groups with ready or unacknowledged messages";
+    gauge(registry, "message_groups", help, led.iter().map(|status| status.groups).sum());
+    registry.register("queue_message_groups", help, of_queues);
+}
