@@ -99,6 +99,12 @@ fuzz: ## Fuzz the parsers of client input (TIME=10s per target)
 simulate: prerequisites ## Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)
 	WARREN_SEEDS=$(SEEDS) $(if $(MINUTES),WARREN_MINUTES=$(MINUTES)) $(CARGO) test $(WORKSPACE) --test sim -- the_promises disturbances --nocapture --test-threads 1
 
+.PHONY: scale
+scale: prerequisites ## Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)
+	$(CARGO) test $(WORKSPACE) --lib --config profile.dev.package.warren-catalog.opt-level=2 \
+		--config profile.dev.package.warren-catalog.debug-assertions=false \
+		-- scale::a_hundred_nodes --ignored --nocapture --test-threads 1
+
 .PHONY: model
 model: prerequisites ## Model-check the protocol with larger bounds (BOUND="messages=2,elections=1")
 	WARREN_MODEL="$(BOUND)" $(CARGO) test $(WORKSPACE) --lib -- model::promises --nocapture

@@ -78,6 +78,13 @@ groups:
         annotations:
           summary: "The policy file of {{ $labels.instance }} is not in effect"
           runbook: "`warren status` shows the reason, and `warren policy check FILE` lists the file's errors."
+      - alert: WarrenMovesAreStuck
+        expr: warren_cluster_rebalance_running == 1 and changes(warren_cluster_rebalance_moves_done[1h]) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The running rebalance has moved no queue for an hour"
+          runbook: "A queue may grow faster than the bandwidth limit. See docs/scaling.md#limit-the-bandwidth"
       - alert: WarrenStandbyIsBehind
         expr: warren_standby_lag_age_seconds > 30 or warren_standby_lag_messages > 100000 or warren_standby_unknown_queues > 0
         for: 5m

@@ -38,6 +38,26 @@ pub struct MembershipConfig {
     pub trust: Trust,
     /// Intervals and timeouts.
     pub timing: Timing,
+    /// When this node, as the controller, moves replicas without being asked.
+    pub balancing: BalancingSettings,
+}
+
+/// When the controller moves replicas without being asked. By default it never does.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BalancingSettings {
+    /// Set if it rebalances after a node has joined.
+    pub automatic: Option<AutomaticRebalance>,
+    /// How long a node may be down before its replicas are rebuilt elsewhere.
+    pub rebuild_after: Option<Duration>,
+}
+
+/// The conditions for a rebalance after a node has joined.
+#[derive(Clone, Copy, Debug)]
+pub struct AutomaticRebalance {
+    /// How long the set of live nodes must have been the same.
+    pub delay: Duration,
+    /// The imbalance that must be exceeded, as a fraction of the mean.
+    pub threshold: f64,
 }
 
 /// Intervals and timeouts. The defaults suit three nodes in one data centre.

@@ -182,8 +182,8 @@ pub(crate) const fn voters_wanted(members: usize) -> usize {
     }
 }
 
-/// Makes one learner a voter, or one voter a learner, if there are too few or
-/// too many.
+/// Makes one learner a voter, or one voter a learner, if there are too few or too many. A decommissioned
+/// node loses its vote when it has no replicas left.
 async fn keep_voters(core: &Core) -> Result<(), Denied> {
     let Some(raft) = core.raft() else { return Ok(()) };
     let Ok(_one_at_a_time) = core.belonging.try_lock() else { return Ok(()) };
@@ -195,23 +195,35 @@ async fn keep_voters(core: &Core) -> Result<(), Denied> {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         (members, voters, metrics.last_log_index.unwrap_or(0), metrics.replication.clone())
     };
-    let wanted = voters_wanted(members.len());
     let live = |id: u64| core.liveness.live_process(NodeId(id)).is_some();
-    if voters.len() < wanted {
-        let caught_up = |id: u64| {
-            let matched = replication.as_ref().and_then(|all| all.get(&id).copied().flatten());
+    let (decommissioned, emptied): (BTreeSet<u64>, BTreeSet<u64>) = {
+        let state = core.catalog.state();
+        let nodes = state.balancing().decommissions().keys();
+        let emptied = nodes.clone().filter(|node| state.is_evacuated(**node) || state.balancing().is_dismissed(**node));
+        (nodes.map(|node| node.0).collect(), emptied.map(|node| node.0).collect())
+    };
+    let wanted = voters_wanted(members.iter().filter(|id| !emptied.contains(id)).count());
+    let staying = voters.difference(&emptied).count();
+    let mut learners: Vec<u64> =
+        members.iter().copied().filter(|id| !voters.contains(id) && !emptied.contains(id) && live(*id)).collect();
+    learners.sort_by_key(|id| decommissioned.contains(id));
+    if staying < wanted && !learners.is_empty() {
+        let caught_up = |id: &u64| {
+            let matched = replication.as_ref().and_then(|all| all.get(id).copied().flatten());
             matched.is_some_and(|matched| matched.index + CAUGHT_UP >= last)
         };
-        let learner = members.iter().copied().find(|id| !voters.contains(id) && live(*id) && caught_up(*id));
-        if let Some(learner) = learner {
+        if let Some(learner) = learners.into_iter().find(caught_up) {
             raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true).await?;
             tracing::info!(node = %NodeId(learner), "promoted a node to catalog voter");
         }
-    } else if voters.len() > wanted {
-        let surplus = voters.iter().copied().filter(|id| *id != core.node().0).min_by_key(|id| live(*id));
-        if let Some(surplus) = surplus {
-            raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true).await?;
-        }
+        return Ok(());
+    }
+    let surplus =
+        voters.iter().copied().filter(|id| *id != core.node().0 && (staying > wanted || emptied.contains(id)));
+    let surplus = surplus.min_by_key(|id| (!emptied.contains(id), live(*id), !decommissioned.contains(id)));
+    let keeps_majority = |gone: &u64| voters.iter().filter(|id| *id != gone && live(**id)).count() * 2 >= voters.len();
+    if let Some(surplus) = surplus.filter(keeps_majority) {
+        raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true).await?;
     }
     Ok(())
 }

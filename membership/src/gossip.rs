@@ -3,7 +3,7 @@
 //! them.
 //!
 //! One key holds what stays the same for a process, and which cluster it belongs to. Load, usage
-//! and alarms have keys of their own, since they change often. Queue lists are never gossiped.
+//! and alarms have keys of their own, since they change often. Only a node's few heaviest queues are listed.
 //!
 //! A datagram holds 64 KiB. Chitchat does not split values, and one that does not fit also holds up
 //! everything that its node has set later. So values that may grow are cut or split here, and dead
@@ -15,16 +15,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chitchat::transport::Transport;
 use chitchat::{
     ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, ProtocolVersion, spawn_chitchat,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use warren_catalog::balance::Weights;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
 
 use crate::config::{MembershipConfig, Timing};
-use crate::transport::Sealed;
 use crate::usage::Usage;
 use crate::watermarks::{Watermark, Watermarks};
 
@@ -36,6 +37,7 @@ const LINKS: &str = "links";
 const VOUCHED: &str = "vouched";
 const REMEMBERED: &str = "remembered";
 const FIGURES: &str = "figures";
+const WEIGHTS: &str = "weights";
 
 /// How long a dead process is remembered. Datagrams list it for half of this time, so frequent
 /// restarts do not fill them.
@@ -129,6 +131,7 @@ impl Gossip {
         listen: SocketAddr,
         record: Record,
         remembered: &Watermarks,
+        transport: &dyn Transport,
     ) -> anyhow::Result<Self> {
         let started = unix_millis();
         let chitchat = ChitchatConfig {
@@ -150,7 +153,7 @@ impl Gossip {
             (LOAD.to_owned(), to_json(&Load::default())),
             (REMEMBERED.to_owned(), to_json(remembered)),
         ];
-        let handle = spawn_chitchat(chitchat, keys, &Sealed(config.trust.clone())).await?;
+        let handle = spawn_chitchat(chitchat, keys, transport).await?;
         let live = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let own = Seen {
             started,
@@ -224,6 +227,25 @@ impl Gossip {
             Some((record.process(), state.get(FIGURES)?.to_owned()))
         };
         self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(told).collect()).await
+    }
+
+    /// Publishes the weights of the queues that this node leads.
+    pub(crate) async fn set_weights(&self, weights: &Weights) {
+        self.set(WEIGHTS, to_json(weights)).await;
+    }
+
+    /// The weights of the queues that these processes lead.
+    pub(crate) async fn weights(&self, processes: &[Process]) -> Weights {
+        let texts = |state: &NodeState| Some((state.get(RECORD)?.to_owned(), state.get(WEIGHTS)?.to_owned()));
+        let all: Vec<_> =
+            self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(texts).collect()).await;
+        let is_wanted =
+            |record: &str| from_json(record).is_some_and(|record: Record| processes.contains(&record.process()));
+        let mut sum = Weights::default();
+        for weights in all.iter().filter(|(record, _)| is_wanted(record)).filter_map(|(_, text)| from_json(text)) {
+            sum.merge(weights);
+        }
+        sum
     }
 
     /// Tells the others which nodes this one has a link to.
@@ -314,13 +336,22 @@ fn detector(timing: &Timing) -> FailureDetectorConfig {
 
 /// Keeps the roster in step with chitchat's live nodes.
 async fn follow(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, sender: watch::Sender<Arc<Roster>>) {
+    let mut parsed: BTreeMap<ChitchatId, (u64, Option<Seen>)> = BTreeMap::new();
     loop {
-        let mut roster = Roster::new();
+        // Some key changes in nearly every round, but rarely one of the roster. Parsing all links again each
+        // time would take time quadratic in the number of nodes.
+        let mut has_changed = false;
+        let mut before = std::mem::take(&mut parsed);
         for (id, state) in live.borrow_and_update().iter() {
-            if let Some(seen) = seen(id, state).filter(|seen| !seen.record.leaving) {
-                roster.insert(seen.record.process(), seen);
-            }
+            let version = roster_version(state);
+            let known = before.remove(id).filter(|(known, _)| *known == version);
+            has_changed |= known.is_none();
+            parsed.insert(id.clone(), known.unwrap_or_else(|| (version, seen(id, state))));
         }
+        has_changed |= !before.is_empty();
+        let present =
+            parsed.values().filter_map(|(_, seen)| seen.as_ref()).filter(|seen| has_changed && !seen.record.leaving);
+        let roster: Roster = present.map(|seen| (seen.record.process(), seen.clone())).collect();
         if !roster.is_empty() {
             sender.send_if_modified(|current| {
                 let changed = **current != roster;
@@ -334,6 +365,12 @@ async fn follow(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, send
             return;
         }
     }
+}
+
+/// Grows whenever a key that [`seen`] reads is set.
+fn roster_version(state: &NodeState) -> u64 {
+    let values = [RECORD, LOAD, ALARMS, LINKS].into_iter().filter_map(|key| state.get_versioned(key));
+    values.chain(state.iter_prefix(USAGE).map(|(_, value)| value)).map(|value| value.version).sum()
 }
 
 fn seen(id: &ChitchatId, state: &NodeState) -> Option<Seen> {
@@ -368,3 +405,7 @@ fn unix_millis() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod scale;

@@ -4,7 +4,7 @@
 //! * `raft/`: replicates the catalog, whose state machine is [`warren_catalog`].
 //! * `gossip.rs`, `liveness.rs`: which nodes seem alive. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6).
-//!   `elections.rs`: elections of the catalog's own leader.
+//!   `elections.rs`: elections of the catalog's own leader. `balancer.rs`: moves of replicas.
 //! * `form.rs`: forming a new cluster. `join.rs`: joining one, and registering. `waiting.rs`: what
 //!   a node that has not joined yet waits for. `leave.rs`: stopping.
 //! * `raft_leader.rs`: what the Raft leader does for the other nodes; `service.rs` and `peers.rs`
@@ -19,6 +19,7 @@
 pub mod clock;
 pub mod config;
 
+mod balancer;
 mod controller;
 mod core;
 mod discovery;
@@ -53,6 +54,7 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
+use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 use warren_policy::Policy;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
@@ -63,7 +65,7 @@ use crate::propose::Proposal;
 use crate::raft::watched::Watch;
 use crate::start::Prepared;
 
-pub use crate::config::{MembershipConfig, Timing};
+pub use crate::config::{AutomaticRebalance, BalancingSettings, MembershipConfig, Timing};
 pub use crate::discovery::Discovery;
 pub use crate::gossip::Load;
 pub use crate::probe::{NodeInfo, ProbeError, probe};
@@ -131,6 +133,11 @@ pub enum MembershipError {
     #[error("membership has stopped")]
     Stopped,
 }
+
+/// The name of the alarm of a node that is short of memory. Such a node gets no new replicas.
+pub const MEMORY_ALARM: &str = "memory";
+/// The same for disk space.
+pub const DISK_ALARM: &str = "disk";
 
 /// How long a stopping node waits for a write that is under way.
 const LAST_WRITE: Duration = Duration::from_secs(5);
@@ -365,6 +372,37 @@ impl Membership {
         let mut told = gossip.figures(self.cluster()).await;
         told.retain(|(process, _)| *process != self.process());
         told
+    }
+
+    /// Publishes the weights of the queues that this node leads, for rebalancing.
+    pub fn set_weights(&self, weights: Weights) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_weights(&weights).await;
+            }
+        });
+    }
+
+    /// The weights of all queues, as their leaders last published them.
+    pub async fn weights(&self) -> Weights {
+        balancer::weights(&self.inner.core).await
+    }
+
+    /// Which nodes are alive, and which cannot take replicas because of an alarm.
+    #[must_use]
+    pub fn conditions(&self) -> Conditions {
+        balancer::conditions(&self.inner.core)
+    }
+
+    /// Returns when this node is decommissioned and has no replicas left. It must stop then.
+    pub async fn dismissed(&self) {
+        let (mut applied, node) = (self.applied(), self.process().node);
+        while !self.state().balancing().is_dismissed(node) {
+            if applied.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Tells the other nodes which nodes this one has a link to. A queue whose leader some nodes cannot

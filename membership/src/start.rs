@@ -19,7 +19,8 @@ use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
-use crate::{MembershipError, Observer, controller, elections, join, liveness, raft, rollback};
+use crate::transport::Sealed;
+use crate::{MembershipError, Observer, balancer, controller, elections, join, liveness, raft, rollback};
 
 /// Threads of the membership runtime.
 const THREADS: usize = 2;
@@ -91,8 +92,9 @@ pub(crate) async fn run(
     }
     let remembered =
         raft::watermarks::remembered(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
-    let gossip =
-        Gossip::start(&core.config, listen, record(&core), &remembered).await.map_err(MembershipError::Gossip)?;
+    let transport = Sealed(core.config.trust.clone());
+    let gossip = Gossip::start(&core.config, listen, record(&core), &remembered, &transport).await;
+    let gossip = gossip.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());
     rollback::look(&core, &gossip, &remembered).await?;
     gossip.amend(|record| record.in_doubt = false).await;
@@ -114,6 +116,7 @@ pub(crate) async fn run(
     tokio::spawn(rollback::tell(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));
     tokio::spawn(controller::run(core.clone()));
+    tokio::spawn(balancer::run(core.clone()));
     tokio::spawn(keeper::report(core.clone()));
     join::join(&core, damaged).await?;
     tokio::spawn(keeper::keep(core));

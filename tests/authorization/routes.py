@@ -413,6 +413,10 @@ WARREN_ONLY = [
     put("nodes/missing/drain", None, ADMINISTRATORS, success="404"),
     delete("nodes/$node/drain", ADMINISTRATORS),
     delete("nodes/missing", ADMINISTRATORS, success="404"),
+    get("balance", MONITORS),
+    get("balance/plan", MONITORS),
+    delete("balance/rebalance", ADMINISTRATORS, success="404"),
+    post("balance/decommission", {"nodes": ["missing"]}, ADMINISTRATORS, success="404"),
     get("drills", MONITORS),
     get("drills/missing", MONITORS, success="404"),
     post("drills/missing", None, ADMINISTRATORS, success="404"),
@@ -444,6 +448,7 @@ WARREN_ONLY = [
 LAST_SHARED = [post("rebalance/queues", {}, ADMINISTRATORS)]
 LAST_WARREN_ONLY = [
     post("queues/rebalance", None, ADMINISTRATORS),
+    post("balance/rebalance", {}, ADMINISTRATORS),
     put("sites/$site/lost", None, ADMINISTRATORS),
     delete("sites/missing/lost", ADMINISTRATORS, success="404"),
     delete("sites/drain", ADMINISTRATORS),

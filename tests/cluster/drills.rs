@@ -58,3 +58,17 @@ fn a_drill_without_a_majority_fails_after_its_own_timeout() {
     assert_eq!(output.status.code(), Some(1), "{error}");
     assert!(error.contains("timed out after 1 s"), "{error}");
 }
+
+/// The remaining node's catalog cannot change, so it still lists all replicas as in sync.
+#[test]
+fn a_drill_that_loses_the_majority_does_not_report_replicas_in_sync() {
+    let cluster = Cluster::start(3);
+    let file = format!("{}/drill.toml", cluster.path());
+    let steps = "step = [{ do = 'kill', nodes = 'mirrors' }, { do = 'in-sync' }]";
+    std::fs::write(&file, format!("name = 'x'\nabout = 'y'\n{steps}")).unwrap();
+    let output =
+        warren(&["drill", &file, "--patience", "3s", "--before", "0s", "--rate", "50", "--data", cluster.path()]);
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(log.contains("kill -9") && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
+    assert!(!output.status.success());
+}

@@ -8,6 +8,7 @@ mod backups;
 mod cluster_secret;
 mod disks;
 mod drills;
+mod elastic;
 mod forming;
 mod guards;
 mod lost_majority;

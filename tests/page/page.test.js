@@ -211,6 +211,37 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await button('Drain…').waitFor();
 });
 
+test('start and cancel a rebalance, and decommission a node', async (t) => {
+  const grown = await Cluster.start(process.env.WARREN);
+  t.after(() => grown.stop());
+  for (const name of ['a', 'b', 'c', 'd']) {
+    await grown.api('PUT', `queues/%2F/${name}`, { durable: true });
+    const message = { properties: {}, routing_key: name, payload: 'x'.repeat(300_000), payload_encoding: 'string' };
+    for (let nth = 0; nth < 3; nth += 1) await grown.api('POST', 'exchanges/%2F/amq.default/publish', message);
+  }
+  await grown.up('--nodes', '4', '--amqp-port', '0', '--http-port', '0');
+  const [other, http] = [await open(browser), grown.nodes[0].http];
+  t.after(() => other.context().close());
+  const click = (name) => other.getByRole('button', { name, exact: true }).click();
+  await login(other, http);
+  await settled(other);
+  await view(other, http, 'cluster');
+  await other.getByText('Imbalance: replicas 100%').waitFor();
+  await click('Rebalance…');
+  await other.getByLabel('Bandwidth limit').fill('0.001');
+  await click('Rebalance');
+  await other.getByText(/^Rebalancing: moved \d of \d queues$/).waitFor();
+  assert.deepEqual(await accessibilityViolations(other), []);
+  await click('Cancel rebalance');
+  await until('it is cancelled', async () => (await grown.api('GET', 'balance')).rebalance.state === 'cancelled');
+
+  await view(other, http, 'node/node-4');
+  await click('Decommission…');
+  await click('Decommission node');
+  await until('it is removed', async () => (await grown.api('GET', 'balance')).nodes.length === 3);
+  assert.deepEqual(other.wrong, []);
+});
+
 test('client lists are paginated and identical on all nodes', async () => {
   await cluster.api('PUT', 'queues/%2F/fed', {});
   const value = { 'src-uri': 'amqp:///', 'src-queue': 'fed', 'dest-uri': 'amqp:///', 'dest-queue': 'eaten' };

@@ -3,6 +3,7 @@
 //! before. deploy/warren.toml is the commented sample of every option.
 
 mod address;
+mod balancing;
 mod error;
 mod lenient;
 mod load;
@@ -14,6 +15,7 @@ mod text;
 mod units;
 mod validate;
 
+pub use balancing::BalancingConfig;
 pub use error::{ConfigError, Problem, list};
 pub use lenient::{deserialize_lenient, remove_value};
 pub use load::{load, options};

@@ -26,6 +26,8 @@ pub struct Config {
     pub http: HttpConfig,
     /// The node's cluster, and how the node finds it.
     pub cluster: ClusterConfig,
+    /// Moving replicas between nodes.
+    pub balancing: crate::BalancingConfig,
     /// Time-outs and windows of the replication protocol.
     pub replication: ReplicationConfig,
     /// The policy file.

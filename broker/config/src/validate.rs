@@ -49,6 +49,12 @@ impl Config {
             "cluster.lease",
             "expected 100ms to 60s",
         );
+        expect((1..=1_000).contains(&self.balancing.threshold), "balancing.threshold", "expected 1 to 1000 (percent)");
+        expect(
+            !(Period::millis(1)..Period::secs(1)).contains(&self.balancing.rebuild_after),
+            "balancing.rebuild-after",
+            "expected at least 1s, or 0 to never rebuild replicas",
+        );
         let tls = &self.tls;
         for (path, key) in [(&tls.certificate, "tls.certificate"), (&tls.key, "tls.key")] {
             expect(

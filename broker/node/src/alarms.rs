@@ -20,8 +20,8 @@ use warren_trust::Trust;
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Names of the alarms for measured resources.
-const MEMORY: &str = "memory";
-const DISK: &str = "disk";
+const MEMORY: &str = warren_membership::MEMORY_ALARM;
+const DISK: &str = warren_membership::DISK_ALARM;
 
 /// The alarm for a node whose ports for other nodes are open to everybody on its network. It stays
 /// for as long as the node runs, and blocks no publisher.

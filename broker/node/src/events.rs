@@ -37,6 +37,8 @@ pub(super) struct CatalogEvents {
     passive: AtomicBool,
     /// The rules of the last queue. Most queues have the same, and share them.
     rules: Mutex<Arc<Rules>>,
+    /// The bandwidth limit for moves whose operation sets none, in bytes per second.
+    bandwidth: Option<u64>,
 }
 
 impl CatalogEvents {
@@ -46,6 +48,7 @@ impl CatalogEvents {
         users: watch::Sender<()>,
         events: Arc<Events>,
         exchange_stats: Arc<ExchangeStats>,
+        bandwidth: Option<u64>,
     ) -> Self {
         let known = shards.recovered().iter().copied().collect();
         Self {
@@ -57,6 +60,7 @@ impl CatalogEvents {
             exchange_stats,
             passive: AtomicBool::new(false),
             rules: Mutex::default(),
+            bandwidth,
         }
     }
 
@@ -81,6 +85,14 @@ impl CatalogEvents {
         Arc::clone(&last)
     }
 
+    /// Must precede the assignments, which make leaders feed the new replicas.
+    fn limit_moves(&self, state: &State) {
+        let limit = state.balancing().bandwidth().or(self.bandwidth);
+        let moves = state.balancing().active().filter(|_| limit.is_some());
+        let replicas = moves.flat_map(|step| step.add.iter().map(|node| (step.queue, *node)));
+        self.shards.limit_moves(limit, replicas.collect());
+    }
+
     fn lost_sites(&self, state: &State) {
         let lost = sites::lost(state).into_iter().map(Bytes::from).collect();
         self.shards.catalog(Input::LostSites(lost));
@@ -95,6 +107,7 @@ impl CatalogEvents {
 impl Observer for CatalogEvents {
     fn reset(&self, state: &State) {
         self.routes.reset(state);
+        self.limit_moves(state);
         self.events.update_subscriptions(state);
         self.users.send_replace(());
         // A queue id that the catalog has not assigned yet is unknown, not deleted (§5.6).
@@ -113,6 +126,7 @@ impl Observer for CatalogEvents {
 
     fn applied(&self, state: &State, changes: &[Change]) {
         self.routes.applied(state, changes);
+        self.limit_moves(state);
         self.events.update_subscriptions(state);
         for change in changes {
             match change {

@@ -20,6 +20,7 @@ use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
+use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_clients::Registry;
 use warren_config::Config;
@@ -258,6 +259,14 @@ impl Cluster for Node {
             name: view.name,
         };
         views.into_iter().map(row).collect()
+    }
+
+    fn conditions(&self) -> Conditions {
+        self.membership.conditions()
+    }
+
+    fn weights(&self) -> BoxFuture<'_, Weights> {
+        Box::pin(self.membership.weights())
     }
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {

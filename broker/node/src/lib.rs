@@ -232,7 +232,9 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
     tasks.until_failure(api.clone().serve(http, metrics, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
-    let observer = CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_stats());
+    let bandwidth = Some(config.balancing.bandwidth.get()).filter(|limit| *limit > 0);
+    let observer =
+        CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_stats(), bandwidth);
     tokio::select! {
         joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => joined?,
         () = &mut stop => return Ok(()),
@@ -315,6 +317,10 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
 
     let ended = tokio::select! {
         () = &mut stop => Ok(()),
+        () = membership.dismissed() => {
+            info!("this node is decommissioned and leaves the cluster; empty its data directory before reusing it");
+            Ok(())
+        }
         reason = membership.failed() => Err(NodeError::Catalog(reason)),
         ended = peer_server => Err(NodeError::PeerServer(match ended {
             Ok(Ok(())) => "no reason given".to_owned(),

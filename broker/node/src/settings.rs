@@ -9,9 +9,9 @@ use warren_catalog::VOTES_ONLY;
 use warren_clients::listener::Listener;
 use warren_clients::report::Tuning;
 use warren_clients::tls;
-use warren_config::Config;
+use warren_config::{BalancingConfig, Config};
 use warren_http::Encryption;
-use warren_membership::Timing;
+use warren_membership::{AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
 use warren_tls::ServerFiles;
 use warren_trust::Trust;
@@ -185,7 +185,16 @@ pub(super) async fn membership(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         trust,
         timing: Timing { lease: config.cluster.lease.get(), ..Timing::default() },
+        balancing: balancing(&config.balancing),
     })
+}
+
+fn balancing(config: &BalancingConfig) -> BalancingSettings {
+    let automatic = AutomaticRebalance { delay: config.delay.get(), threshold: f64::from(config.threshold) / 100.0 };
+    BalancingSettings {
+        automatic: config.automatic.then_some(automatic),
+        rebuild_after: Some(config.rebuild_after.get()).filter(|after| !after.is_zero()),
+    }
 }
 
 async fn resolve(option: &'static str, address: &str) -> Result<SocketAddr, NodeError> {

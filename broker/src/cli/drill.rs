@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use warren_catalog::policies::Policies;
 use warren_config::Period;
-use warren_drill::{Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Spread, page};
+use warren_drill::{Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Spread, Unsupported, page};
 use warren_http_client::model::DrillRow;
 use warren_load::STAMP_SIZE;
 use warren_local_cluster::Interrupts;
@@ -115,6 +115,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let mut done = Vec::new();
     for plan in plans {
         let found = match Local::check_prerequisites(&plan, args.data.as_deref()) {
+            Ok(()) if plan.resizes() && (args.policy.is_some() || args.witness) => {
+                Repeated::skipped(&plan.name, Unsupported::Resizes.to_string())
+            }
             Ok(()) => repeat(&plan, args, &runtime, &interrupts)?,
             Err(why) => Repeated::skipped(&plan.name, why.to_string()),
         };
@@ -197,13 +200,21 @@ fn repeat(
         max_gap: args.max_gap.map(Period::get),
         interrupts: interrupts.clone(),
     };
+    let create = || Local::create(&drill, args.policy.as_deref(), args.witness, output::complain);
     let mut cluster = match &args.data {
         Some(folder) => Local::open(&drill, folder, output::complain)?,
-        None => Local::create(&drill, args.policy.as_deref(), args.witness, output::complain)?,
+        None => create()?,
     };
     output::complain(&format!("{}: {}", plan.name, plan.about));
     let mut runs = Vec::new();
     for _ in 0..args.repeat {
+        if let Some(Report { passed, .. }) = runs.last().filter(|_| plan.resizes()) {
+            if !passed {
+                cluster.keep();
+            }
+            drop(cluster);
+            cluster = create()?;
+        }
         // A cluster that stays has a management page, which shows its drills.
         let journal = args.data.as_deref().map(|folder| {
             Journal::begin(folder, plan).map(Arc::new).map_err(CliError::file("write the drill log in", folder))
@@ -274,6 +285,11 @@ fn show_run(report: &Report) -> Result<(), CliError> {
         [&format!("{}: leader {led} before, {leads} after", report.drill), ""],
         rows.map(|(name, value)| [name.to_owned(), value]),
     )?;
+    if !report.nodes.is_empty() {
+        let rows =
+            report.nodes.iter().map(|node| [node.name.clone(), node.replicas.to_string(), node.leaders.to_string()]);
+        output::table(["node", "replicas", "leaders"], rows)?;
+    }
     for takeover in &report.takeovers {
         output::say(&takeover.says)?;
     }

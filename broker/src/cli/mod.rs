@@ -6,6 +6,7 @@ mod bench;
 pub mod client;
 mod cluster;
 mod config;
+mod decommission;
 mod definitions;
 mod disconnect;
 mod doctor;
@@ -23,6 +24,7 @@ mod parameters;
 mod permissions;
 mod policy;
 mod queues;
+mod rebalance;
 mod recover;
 mod restore;
 mod salvage;
@@ -70,7 +72,7 @@ enum Command {
     Server(server::Args),
     /// Run a local cluster for development and testing.
     Cluster(cluster::Args),
-    /// Show the cluster's nodes, the catalog leader and alarms.
+    /// Show the cluster's nodes, the catalog leader, alarms, and how evenly queues are spread.
     Status(status::Args),
     /// Show queues with their leader, mirrors, state, messages and rates, or manage them.
     Queues(queues::Args),
@@ -84,7 +86,7 @@ enum Command {
     Disconnect(disconnect::Args),
     /// Check, apply, list and explain policies.
     Policy(policy::Args),
-    /// Drain nodes, or remove them from the cluster.
+    /// Drain or decommission nodes, or remove them from the cluster.
     Node(node::Args),
     /// Manage users.
     User(user::Args),

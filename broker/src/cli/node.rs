@@ -10,7 +10,7 @@ use warren_http_client::model::DrainView;
 use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};
-use super::{CliError, output};
+use super::{CliError, decommission, output};
 
 /// How often the progress of a drain is checked.
 const GLANCE: Duration = Duration::from_millis(200);
@@ -20,6 +20,9 @@ pub(super) type Args = Ask<Action>;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
+    /// Move all replicas and leaders off nodes, then stop the nodes and remove them from the cluster. Refused if a
+    /// policy or the catalog's majority could not be kept.
+    Decommission(decommission::Args),
     /// Permanently remove a stopped node from the cluster.
     #[command(alias = "forget")]
     Delete {
@@ -53,6 +56,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             client.delete::<()>(&format!("/api/nodes/{}", encode(name)), &[("force", force)])?;
             output::say(&format!("{name} is removed from the cluster"))?;
         }
+        Action::Decommission(options) => return decommission::run(&client, options),
         Action::Drain { name, timeout } => return drain(&client, name, timeout.get()),
         Action::Undrain { name } => {
             client.delete::<DrainView>(&path(name), &[])?;

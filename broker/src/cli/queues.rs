@@ -1,4 +1,4 @@
-//! `warren queues`: shows the leader, mirrors and messages of each queue, spreads leaders evenly,
+//! `warren queues`: shows the leader, mirrors and messages of each queue,
 //! and synchronizes, elects, purges or deletes on request.
 
 use std::collections::BTreeMap;
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use warren_config::Period;
-use warren_http_client::model::{LagRow, MoveRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
+use warren_http_client::model::{LagRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
 use warren_replication::plural;
 
 use super::client::{Client, Target, encode};
-use super::{CliError, output};
+use super::{CliError, output, rebalance};
 
-/// How often to check whether queues have moved or are in sync.
+/// How often to check whether queues are in sync.
 const GLANCE: Duration = Duration::from_millis(200);
 /// How many queues are named together with a reason that they share.
 const NAMED: usize = 5;
@@ -35,19 +35,9 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Spread queue leaders evenly across the nodes, as far as policies and in-sync replicas allow. Clients stay
-    /// connected.
-    Rebalance {
-        /// Rebalance this virtual host only.
-        #[arg(long, alias = "only", value_name = "VHOST")]
-        vhost: Option<String>,
-        /// Show the planned moves without making them.
-        #[arg(long)]
-        dry_run: bool,
-        /// Time to wait for the moves.
-        #[arg(long, default_value = "30s", value_name = "TIME")]
-        timeout: Period,
-    },
+    /// Spread replicas and leaders evenly across the nodes, by number, disk use and traffic, as far as policies and
+    /// zones allow. Clients stay connected.
+    Rebalance(rebalance::Args),
     /// Start synchronizing the mirrors of a queue whose policy has manual `synchronization`. The queue stays
     /// available.
     Sync {
@@ -128,9 +118,7 @@ impl Named {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     match &args.action {
-        Some(Action::Rebalance { vhost, dry_run, timeout }) => {
-            return rebalance(&client, vhost.as_ref().or(args.vhost.as_ref()), *dry_run, timeout.get());
-        }
+        Some(Action::Rebalance(options)) => return rebalance::run(&client, options, args.vhost.as_deref()),
         Some(Action::Sync { queue, wait }) => return sync(&client, queue, wait.map(|wait| wait.get())),
         Some(Action::Elect { queue, .. }) => {
             act(&client, queue, "elect")?;
@@ -270,37 +258,6 @@ fn sync(client: &Client, queue: &Named, wait: Option<Duration>) -> Result<ExitCo
         if Instant::now() >= deadline {
             output::say(&format!("{} is not in sync yet: {}", queue.queue, left.join("; ")))?;
             return Ok(ExitCode::FAILURE);
-        }
-        std::thread::sleep(GLANCE);
-    }
-}
-
-fn rebalance(client: &Client, vhost: Option<&String>, dry_run: bool, timeout: Duration) -> Result<ExitCode, CliError> {
-    let query = vhost.map(|vhost| format!("?vhost={}", encode(vhost))).unwrap_or_default();
-    let path = format!("/api/queues/rebalance{query}");
-    let moves: Vec<MoveRow> = if dry_run { client.get(&path, &[])? } else { client.post(&path, &())? };
-    output::show(&moves, |moves| {
-        if moves.is_empty() {
-            return output::say("leaders are already balanced");
-        }
-        let cells = |step: &MoveRow| [step.vhost.clone(), step.queue.clone(), step.from.clone(), step.to.clone()];
-        output::table(["vhost", "queue", "leader", "new leader"], moves.iter().map(cells))
-    })?;
-    if dry_run || moves.is_empty() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    let deadline = Instant::now() + timeout;
-    loop {
-        let rows: Vec<QueueRow> = client.get("/api/queues", &[])?;
-        let elsewhere = |step: &&MoveRow| {
-            let row = rows.iter().find(|row| row.name == step.queue && row.vhost == step.vhost);
-            // A queue that was deleted meanwhile needs no waiting.
-            row.is_some_and(|row| row.leader.as_ref() != Some(&step.to))
-        };
-        let left = moves.iter().filter(elsewhere).count();
-        if left == 0 || Instant::now() >= deadline {
-            output::say(&format!("moved {} of {}", moves.len() - left, plural(moves.len(), "queue")))?;
-            return Ok(if left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         std::thread::sleep(GLANCE);
     }

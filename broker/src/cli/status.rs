@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
-use warren_http_client::model::{ClusterView, NodeRow};
+use warren_http_client::model::{BalanceView, ClusterView, ImbalanceRow, NodeRow, RebalanceState};
 use warren_replication::plural;
 
-use super::client::{Client, Target};
-use super::{CliError, output};
+use super::client::{Client, ClientError, Target};
+use super::{CliError, decommission, output, rebalance};
 
 /// Which cluster to look at.
 #[derive(Debug, clap::Args)]
@@ -20,12 +20,19 @@ pub(super) struct Args {
     strict: bool,
 }
 
-/// The JSON document of `--strict`.
+/// An imbalance above this fraction comes with the advice to rebalance.
+const NOTABLE: f64 = 0.2;
+
+/// The JSON document.
 #[derive(Serialize)]
-struct Checked {
+struct Status {
     #[serde(flatten)]
     view: ClusterView,
-    problems: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    balance: Option<BalanceView>,
+    /// Only with `--strict`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problems: Option<Vec<String>>,
 }
 
 /// The counts in the response of `/api/unwell`.
@@ -51,19 +58,42 @@ struct Count {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     let view: ClusterView = client.get("/api/nodes", &[])?;
-    if !args.strict {
-        output::show(view, show)?;
-        return Ok(ExitCode::SUCCESS);
-    }
     // During an outage, the node's view of queues and links is stale.
-    let degraded = if view.outage.is_some() { Degraded::default() } else { client.get("/api/unwell", &[])? };
-    let problems = problems(&view, &degraded);
-    let code = if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    output::show(Checked { view, problems }, |Checked { view, problems }| {
+    let is_current = view.outage.is_none();
+    let balance = match is_current.then(|| client.get("/api/balance", &[])).transpose() {
+        // The node runs an earlier release, or the user lacks the `monitoring` tag.
+        Err(ClientError::Refused { .. }) => None,
+        balance => balance?,
+    };
+    let degraded = if args.strict && is_current { client.get("/api/unwell", &[])? } else { Degraded::default() };
+    let problems = args.strict.then(|| problems(&view, &degraded));
+    let code = if problems.as_ref().is_none_or(Vec::is_empty) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    output::show(Status { view, balance, problems }, |Status { view, balance, problems }| {
         show(view)?;
-        problems.iter().try_for_each(|problem| output::say(&format!("problem: {problem}")))
+        balance.iter().flat_map(balance_lines).try_for_each(|line| output::say(&line))?;
+        problems.iter().flatten().try_for_each(|problem| output::say(&format!("problem: {problem}")))
     })?;
     Ok(code)
+}
+
+/// Describes the imbalance, and the operations that move replicas.
+fn balance_lines(balance: &BalanceView) -> Vec<String> {
+    let ImbalanceRow { replicas, leaders, disk, traffic } = balance.imbalance;
+    let measures = [("replicas", replicas), ("leaders", leaders), ("disk", disk), ("traffic", traffic)];
+    let running = balance.rebalance.as_ref().filter(|rebalance| rebalance.state == RebalanceState::Running);
+    let is_idle = running.is_none() && balance.decommissions.is_empty();
+    let is_notable = measures.iter().any(|(_, value)| *value > NOTABLE);
+    let advice = if is_notable && is_idle { "; see `warren queues rebalance --dry-run`" } else { "" };
+    let measures = measures.map(|(name, value)| format!("{name} {:.0}%", value * 100.0));
+    let mut lines = vec![format!("imbalance: {}{advice}", measures.join(", "))];
+    lines.extend(running.map(|rebalance| format!("rebalancing: {}", rebalance::progress(rebalance))));
+    lines.extend(balance.decommissions.iter().map(decommission::progress));
+    lines.extend(
+        balance.nodes.iter().filter(|node| balance.lost.contains(&node.name)).map(|node| {
+            format!("{} stays down: its replicas are rebuilt elsewhere, {} left", node.name, node.replicas)
+        }),
+    );
+    lines
 }
 
 fn problems(view: &ClusterView, Degraded { queues, links }: &Degraded) -> Vec<String> {

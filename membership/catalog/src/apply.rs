@@ -86,6 +86,7 @@ impl State {
             }
             Command::Acknowledge { queue, up_to } => self.acknowledge(*queue, *up_to, changes),
             Command::Witness { queue, process, epoch, next } => self.witness(*queue, process, *epoch, *next, changes),
+            Command::Balance(command) => self.balance(command, changes),
         }
     }
 

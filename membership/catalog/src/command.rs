@@ -11,6 +11,7 @@ use warren_replication::types::{
     Boot, Damage, Epoch, Incarnation, LogEnd, Member, NodeId, Offset, Process, QueueId, Version,
 };
 
+use super::balance::Balance;
 use super::kinds::ExchangeKind;
 use super::limits::{UserLimits, VhostLimits};
 use super::nodes::Addresses;
@@ -458,6 +459,8 @@ pub enum Command {
         /// The offset that it would have given to the next message.
         next: Offset,
     },
+    /// Moves replicas between nodes. Exists since version 8.
+    Balance(Balance),
 }
 
 /// The outcome of a command that was accepted.

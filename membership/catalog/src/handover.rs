@@ -3,13 +3,14 @@
 //! `Handover` or gives it up with `KeepLeading`. Only in-sync members are chosen as the next
 //! leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::Serialize;
-use warren_policy::{Leaders, Placement};
+use warren_policy::Placement;
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::State;
+use super::balance::{Conditions, Planner, Scope, Weights};
 use super::command::{Change, Command, Outcome};
 use super::nodes::Node;
 use super::queues::Queue;
@@ -48,7 +49,9 @@ pub struct Led {
 pub fn next_handovers(state: &State, live: &BTreeSet<Process>, most: usize) -> Vec<Command> {
     let mut commands = state.primaries_to_move(live);
     let mut moves = Vec::new();
-    for node in state.nodes().filter(|node| !node.is_willing()) {
+    // The leaders of a decommissioned node move with its replicas, which spares them a second handover.
+    let is_decommissioned = |node: &Node| !node.stopping && state.balancing.decommissions().contains_key(&node.id());
+    for node in state.nodes().filter(|node| !node.is_willing() && !is_decommissioned(node)) {
         let Some(led) = state.index.led.get(&node.process) else { continue };
         let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
         let (under_way, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
@@ -91,57 +94,18 @@ pub fn next_moves_within_reach(
     (!moves.is_empty()).then_some(Command::PlanHandovers { moves })
 }
 
-/// Returns the moves that spread leaders evenly, as far as plans and in-sync sets allow. Queues
-/// whose plan does not prefer a node move from nodes that lead many queues to nodes that lead few.
-/// Queues whose plan prefers its first node move towards that. All others stay.
+/// Returns the handovers that spread leaders evenly, as far as plans and in-sync sets allow. No replica
+/// moves, so this works in clusters of any version.
 #[must_use]
 pub fn rebalance(state: &State, live: &BTreeSet<Process>) -> Vec<Move> {
-    let mut moves = BTreeMap::new();
-    let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let mut free: Vec<(QueueId, &Queue, NodeId)> = Vec::new();
-    for (id, queue) in state.queues() {
-        let Some(leader) = queue.assignment.leader else { continue };
-        let mut at = queue.handover.unwrap_or(leader.node);
-        if queue.plan.placement != Placement::Local && queue.handover.is_none() {
-            match queue.plan.leaders {
-                Leaders::Balanced | Leaders::ClientLocal => free.push((id, queue, at)),
-                // `group_steps` moves these.
-                Leaders::Primary => {}
-                Leaders::First => {
-                    let first = state.able(queue, live).next();
-                    let better = first.filter(|to| place(queue, *to) < place(queue, at));
-                    if let Some(to) = better {
-                        moves.insert(id, Move { queue: id, epoch: queue.assignment.epoch, from: at, to });
-                        at = to;
-                    }
-                }
-            }
-        }
-        *led.entry(at).or_default() += 1;
-    }
-    // Each move makes the numbers more even, so this loop ends.
-    loop {
-        let mut moved = false;
-        for (id, queue, at) in &mut free {
-            let has = |node: &NodeId| led.get(node).copied().unwrap_or_default();
-            let least = state.able(queue, live).min_by_key(|node| (has(node), *node));
-            let Some(to) = least.filter(|to| has(to) + 1 < has(at)) else { continue };
-            *led.entry(*at).or_default() -= 1;
-            *led.entry(to).or_default() += 1;
-            *at = to;
-            moved = true;
-            let from = queue.assignment.leader.map_or(to, |leader| leader.node);
-            moves.insert(*id, Move { queue: *id, epoch: queue.assignment.epoch, from, to });
-        }
-        if !moved {
-            return moves.into_values().filter(|step| step.from != step.to).collect();
-        }
-    }
-}
-
-/// The node's position in the queue's order of preference.
-fn place(queue: &Queue, node: NodeId) -> usize {
-    queue.target.iter().position(|other| *other == node).unwrap_or(usize::MAX)
+    let conditions = Conditions { live: live.clone(), ..Conditions::default() };
+    let scope = Scope { leaders_only: true, ..Scope::default() };
+    let moves = Planner::new(state, &conditions, &Weights::default(), scope).plan();
+    let handovers = moves.into_iter().filter_map(|step| {
+        let assignment = &state.queue(step.queue)?.assignment;
+        Some(Move { queue: step.queue, epoch: assignment.epoch, from: assignment.leader?.node, to: step.leader? })
+    });
+    handovers.collect()
 }
 
 impl State {
@@ -157,7 +121,11 @@ impl State {
 
     /// The nodes that could take over from the queue's leader, best first. They are wanted by the
     /// plan, live, willing and in sync.
-    fn able<'a>(&'a self, queue: &'a Queue, live: &'a BTreeSet<Process>) -> impl Iterator<Item = NodeId> + 'a {
+    pub(super) fn able<'a>(
+        &'a self,
+        queue: &'a Queue,
+        live: &'a BTreeSet<Process>,
+    ) -> impl Iterator<Item = NodeId> + 'a {
         let assignment = &queue.assignment;
         queue.target.iter().copied().filter(move |node| {
             let process = self.nodes.get(node).filter(|node| node.is_willing()).map(|node| node.process);
@@ -233,12 +201,13 @@ impl State {
         moves.collect()
     }
 
-    /// Drains a node or ends that, as an operator asked (§6.5).
+    /// Drains a node or ends that, as an operator asked (§6.5). Undraining also cancels a decommissioning.
     pub(super) fn drain(&mut self, node: NodeId, drained: bool, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
+        let was_decommissioned = !drained && self.cancel_decommission(node, changes)?;
         let Some(known) = self.nodes.get_mut(&node) else {
             return Err(Refusal::Node("no such node".into()));
         };
-        if known.drained == drained {
+        if known.drained == drained || (was_decommissioned && known.only_votes()) {
             return Ok(Outcome::Done);
         }
         if self.version >= 5 && known.only_votes() {
@@ -282,8 +251,9 @@ impl State {
 
     /// Cancels all planned handovers to this node.
     fn unplan(&mut self, node: NodeId, changes: &mut Vec<Change>) {
-        let planned = self.queues().filter(|(_, queue)| queue.handover == Some(node));
-        let planned: Vec<QueueId> = planned.map(|(id, _)| id).collect();
+        let hosted = self.index.hosted.get(&node).into_iter().flatten().copied();
+        let is_planned = |id: &QueueId| self.queue(*id).is_some_and(|queue| queue.handover == Some(node));
+        let planned: Vec<QueueId> = hosted.filter(is_planned).collect();
         for id in planned {
             self.amend(id, changes, |queue, _| queue.handover = None);
         }

@@ -18,6 +18,7 @@
 //! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`:
 //!   finds the policies of a queue fast among thousands
 //! - `reconfigure.rs`: moves a queue to the replicas that its plan wants
+//! - `balance`: rebalancing, decommissioning, and rebuilding the replicas of lost nodes
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
 //! - `placement.rs`: which nodes a queue should live on
 //! - `controller.rs`: the commands that follow from node failures
@@ -33,6 +34,7 @@ use warren_replication::types::{Member, NodeId, QueueId};
 
 mod apply;
 mod arguments;
+pub mod balance;
 mod bindings;
 pub mod command;
 pub mod controller;
@@ -111,6 +113,9 @@ pub struct State {
     /// The version that all nodes support. Stored after the rest, see `version.rs`.
     #[serde(skip)]
     version: u32,
+    /// Stored after the rest, like the version.
+    #[serde(skip)]
+    balancing: balance::Balancing,
 }
 
 impl State {

@@ -111,13 +111,17 @@ impl State {
             }
         }
         let only_votes = |node: &Node| self.version >= 5 && node.only_votes();
-        let drained = only_votes(&node) || known.is_some_and(|known| known.drained && !only_votes(known));
+        let drained = only_votes(&node)
+            || known.is_some_and(|known| known.drained && !only_votes(known))
+            || self.balancing.decommissions().contains_key(&process.node);
         // A node that is new or has changed its zone affects the placement of queues.
         let moves = known.is_none_or(|known| known.addresses.zone != node.addresses.zone);
         let (joins, before) = (known.is_none(), known.map(|known| known.process));
         let process = *process;
         node.drained = drained;
         self.nodes.insert(process.node, node);
+        let is_new = joins && self.moves_replicas() && !self.queues.is_empty();
+        let was_lost = self.balancing.registered(process.node, is_new);
         if let Some(before) = before {
             self.drop_process(&before, changes);
             if before.member() != process.member() {
@@ -131,7 +135,7 @@ impl State {
         if joins {
             self.regroup(changes);
         }
-        if moves {
+        if moves || was_lost {
             self.replan_all(changes);
         }
         changes.push(Change::Node(process.node, process.incarnation, process.boot));
@@ -240,6 +244,7 @@ impl State {
             )));
         }
         self.nodes.remove(&node);
+        self.balancing.forget(node);
         self.retired.insert(process.member());
         self.drop_process(&process, changes);
         for id in last {

@@ -8,7 +8,7 @@ use warren_policy::{Leaders, Placement, Plan, Replicas};
 use warren_replication::types::NodeId;
 
 /// A node as placement sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Candidate<'a> {
     /// Its id.
     pub node: NodeId,
@@ -22,6 +22,21 @@ pub struct Candidate<'a> {
     pub led: usize,
     /// How many queues it has a copy of.
     pub hosted: usize,
+    /// How many other partitions of the same queue it leads.
+    pub siblings_led: usize,
+    /// How many other partitions of the same queue it has a copy of.
+    pub siblings_hosted: usize,
+    /// Orders nodes with equal numbers of copies. If it were the same for all queues, the nodes would form
+    /// fixed sets, and the queues of a dead node would all fail over to the same few nodes.
+    pub tiebreak: u64,
+}
+
+/// A number that looks random, for ordering nodes differently for each queue. It is part of the catalog's
+/// rules, so it must never change.
+pub(crate) const fn scatter(queue: u64, node: u64) -> u64 {
+    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mixed = (queue.wrapping_mul(ODD) ^ node).wrapping_mul(ODD);
+    (mixed ^ (mixed >> 32)).wrapping_mul(ODD)
 }
 
 /// The nodes for a new queue, best leader first, live nodes before others. `local` is the declaring
@@ -38,7 +53,11 @@ pub fn place(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId, turn: u64
         return Vec::new();
     }
     let named = matches!(replicas, Replicas::Nodes(_));
-    let balanced = || pool.iter().enumerate().min_by_key(|(_, c)| (!c.live, c.led, c.hosted, c.node));
+    let balanced = || {
+        pool.iter()
+            .enumerate()
+            .min_by_key(|(_, c)| (!c.live, c.siblings_led, c.siblings_hosted, c.led, c.hosted, c.node))
+    };
     let first = || pool.iter().enumerate().min_by_key(|(i, c)| (!c.live, *i));
     let leader = match plan.leaders {
         Leaders::Balanced => balanced(),
@@ -70,7 +89,8 @@ pub fn near_client(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId) -> 
     else {
         return None;
     };
-    let best = pool(replicas, candidates).into_iter().min_by_key(|c| (!c.live, c.led, c.node != local))?;
+    let best =
+        pool(replicas, candidates).into_iter().min_by_key(|c| (!c.live, c.siblings_led, c.led, c.node != local))?;
     (best.node == local).then(|| Plan { leaders: Leaders::ClientLocal, ..plan.clone() })
 }
 
@@ -144,7 +164,7 @@ fn crowded(chosen: &[&Candidate<'_>]) -> Option<usize> {
 }
 
 /// Adds candidates until there are as many as wanted. Prefers live nodes, then zones with the
-/// fewest chosen nodes, then nodes with the fewest copies.
+/// fewest chosen nodes, then nodes with the fewest partitions of the queue, then those with the fewest copies.
 fn spread<'a>(
     mut chosen: Vec<&'a Candidate<'a>>,
     mut others: Vec<&'a Candidate<'a>>,
@@ -152,8 +172,9 @@ fn spread<'a>(
 ) -> Vec<&'a Candidate<'a>> {
     while chosen.len() < wanted {
         let best = others.iter().enumerate();
-        let best = best.min_by_key(|(_, c)| (!c.live, neighbours(&chosen, c), c.hosted, c.node)).map(|(nth, _)| nth);
-        let Some(best) = best else { break };
+        let best = best
+            .min_by_key(|(_, c)| (!c.live, neighbours(&chosen, c), c.siblings_hosted, c.hosted, c.tiebreak, c.node));
+        let Some((best, _)) = best else { break };
         chosen.push(others.remove(best));
     }
     chosen
@@ -195,7 +216,8 @@ mod tests {
     /// Nodes `a`, `b`, … with (live, led, hosted).
     fn nodes(of: &[(bool, usize, usize)]) -> Vec<Candidate<'static>> {
         let named = (1..).map(NodeId).zip(["a", "b", "c", "d"]);
-        let candidate = |((node, name), &(live, led, hosted))| Candidate { node, name, zone: "", live, led, hosted };
+        let candidate =
+            |((node, name), &(live, led, hosted))| Candidate { node, name, live, led, hosted, ..Candidate::default() };
         named.zip(of).map(candidate).collect()
     }
 

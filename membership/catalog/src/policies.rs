@@ -17,7 +17,6 @@ use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::queues::Queue;
 use super::refusal::Refusal;
-use super::replication::set_min_in_sync;
 use super::shortlist::Shortlist;
 use super::streams;
 use super::topology::Exchange;
@@ -313,15 +312,7 @@ impl State {
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queue(id) else { return };
         let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes()));
-        // It does not matter which nodes are alive: one that is away for a while gets its copy when
-        // it is back.
-        let mut candidates = self.candidates(&[]);
-        // A drained node keeps the copies that it has.
-        candidates.retain(|c| !self.is_drained(c.node) || queue.target.contains(&c.node));
-        let target = {
-            let current = by_worth(queue);
-            retarget(queue, &self.with_stand_ins(&plan, &candidates, &current), &candidates, current)
-        };
+        let target = self.next_target(id, queue, &plan);
         let local = self.home(queue, &plan);
         let same = plan == queue.plan && target == queue.target && local == queue.local;
         if same && queue.assignment.min_in_sync == queue.planned_min() {
@@ -329,12 +320,39 @@ impl State {
         }
         self.amend(id, changes, |queue, assignment| {
             queue.plan = plan;
-            queue.target = target;
             queue.local = local;
-            let leaving = assignment.replicas.iter().filter(|node| !queue.target.contains(node));
-            assignment.replicas = queue.target.iter().chain(leaving).copied().collect();
-            set_min_in_sync(assignment, queue.planned_min());
+            queue.set_target(assignment, target);
         });
+    }
+
+    /// The nodes that an existing queue should live on under a plan.
+    fn next_target(&self, id: QueueId, queue: &Queue, plan: &Plan) -> Vec<NodeId> {
+        if self.is_placed(id, queue, plan) {
+            return queue.target.clone();
+        }
+        // It does not matter which nodes are alive: one that is away for a while gets its copy when
+        // it is back.
+        let mut candidates = self.candidates(&[]);
+        // A drained or lost node keeps the copies that it has.
+        candidates.retain(|c| self.accepts_replicas(c.node) || queue.target.contains(&c.node));
+        let current = by_worth(queue);
+        retarget(queue, &self.with_stand_ins(plan, &candidates, &current), &candidates, current)
+    }
+
+    /// Whether a queue has the number of replicas that its plan asks for, in the best zones. This holds for
+    /// most queues when a node joins, and takes no look at the other nodes unless replicas share a zone.
+    /// It also keeps the target of a queue that is moving.
+    fn is_placed(&self, id: QueueId, queue: &Queue, plan: &Plan) -> bool {
+        let zones: Vec<&str> = queue.target.iter().map(|node| self.zone(*node)).collect();
+        let is_crowded = (1..zones.len()).any(|nth| !zones[nth].is_empty() && zones[..nth].contains(&zones[nth]));
+        let is_used = |zone: &str| !zone.is_empty() && zones.contains(&zone);
+        let count = u32::try_from(queue.target.len()).unwrap_or(u32::MAX);
+        plan.placement == Placement::Mirrored(Replicas::Count(count))
+            && matches!(plan.leaders, Leaders::Balanced | Leaders::ClientLocal)
+            && (queue.leaving().next().is_none() || self.balancing.active_move(id).is_some())
+            && queue.target.iter().all(|node| self.nodes.get(node).is_some_and(|known| !known.only_votes()))
+            && (!is_crowded
+                || self.nodes.values().all(|node| is_used(&node.addresses.zone) || !self.accepts_replicas(node.id())))
     }
 
     /// The process that a queue with this plan is deleted with, if the plan is `local`. That is the

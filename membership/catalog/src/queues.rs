@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{Placement, Plan, QueueType, Replicas, Synchronization};
+use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas, Synchronization};
 use warren_replication::types::{Assignment, Epoch, Member, NodeId, Process, QueueId, Version};
 
 use super::State;
@@ -358,7 +358,7 @@ impl State {
         let plan = self.first_plan(declare);
         let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
         let local = primary.unwrap_or(declare.owner.process.node);
-        let target = self.first_target(&plan, &declare.live, local);
+        let target = self.first_target(id, &plan, &declare.live, local);
         // Processes that are about to stop do not count as in sync: commits would wait for them.
         let stays =
             |process: &&Process| self.nodes.get(&process.node).is_some_and(|n| n.process == **process && !n.stopping);
@@ -413,22 +413,51 @@ impl State {
     }
 
     /// Chooses the nodes for a new queue. Drained nodes are used only if the plan needs them.
-    fn first_target(&self, plan: &Plan, live: &[Process], local: NodeId) -> Vec<NodeId> {
-        let candidates = self.candidates(live);
+    fn first_target(&self, id: QueueId, plan: &Plan, live: &[Process], local: NodeId) -> Vec<NodeId> {
+        let mut candidates = self.candidates(live);
+        if self.moves_replicas() {
+            self.rank_for(id, &mut candidates);
+        }
         let plan = &self.with_stand_ins(plan, &candidates, &[]);
         let near = (self.version >= 6).then(|| placement::near_client(plan, &candidates, local)).flatten();
-        let plan = near.as_ref().unwrap_or(plan);
-        let anywhere = placement::place(plan, &candidates, local, self.last_queue.0);
-        let willing: Vec<_> = candidates.into_iter().filter(|candidate| !self.is_drained(candidate.node)).collect();
-        let elsewhere = placement::place(plan, &willing, local, self.last_queue.0);
-        let enough = elsewhere.len() >= planned_min(plan, anywhere.len()).max(1) as usize;
+        let mut plan = near.map_or(Cow::Borrowed(&**plan), Cow::Owned);
+        if id != id.base() && plan.leaders == Leaders::ClientLocal {
+            // Only the first partition is led by the client's node.
+            plan.to_mut().leaders = Leaders::Balanced;
+        }
+        let turn = self.last_queue.0 + u64::from(id.partition());
+        let anywhere = placement::place(&plan, &candidates, local, turn);
+        let all = candidates.len();
+        candidates.retain(|candidate| !self.is_drained(candidate.node));
+        if candidates.len() == all {
+            return anywhere;
+        }
+        let elsewhere = placement::place(&plan, &candidates, local, turn);
+        let enough = elsewhere.len() >= planned_min(&plan, anywhere.len()).max(1) as usize;
         if enough && plan.placement != Placement::Local { elsewhere } else { anywhere }
+    }
+
+    /// Fills in what the candidates, which are in the order of their IDs, mean to one new queue.
+    fn rank_for(&self, id: QueueId, candidates: &mut [placement::Candidate<'_>]) {
+        for candidate in candidates.iter_mut() {
+            candidate.tiebreak = placement::scatter(id.0, candidate.node.0);
+        }
+        for (_, sibling) in self.siblings(id) {
+            let leader = sibling.assignment.leader.map(|leader| leader.node);
+            for node in &sibling.target {
+                if let Ok(nth) = candidates.binary_search_by_key(node, |candidate| candidate.node) {
+                    candidates[nth].siblings_hosted += 1;
+                    candidates[nth].siblings_led += usize::from(leader == Some(*node));
+                }
+            }
+        }
     }
 
     /// Deletes a queue and its bindings. Does nothing if it is gone.
     pub(super) fn remove_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queues.remove(&id) else { return };
         self.index.remove(id, &queue);
+        self.balancing.end_move(id, false);
         self.unbind_queue(id, &queue, changes);
         match &queue.waiting_room_of {
             // If the queue was lost with its last copy, its exchange is deleted too: it cannot work
@@ -466,14 +495,18 @@ impl State {
     /// The nodes as candidates for placement.
     pub(super) fn candidates(&self, live: &[Process]) -> Vec<placement::Candidate<'_>> {
         let with_queues = self.nodes.values().filter(|node| self.version < 5 || !node.only_votes());
-        let candidates = with_queues.map(|node| placement::Candidate {
-            node: node.id(),
-            name: &node.name,
-            zone: &node.addresses.zone,
-            live: live.contains(&node.process) && node.is_willing(),
-            led: self.led_by(node.id()),
-            hosted: self.hosted_by(node.id()),
-        });
+        let mut live = live.to_vec();
+        live.sort_unstable();
+        let candidates =
+            with_queues.filter(|node| !self.balancing.is_dismissed(node.id())).map(|node| placement::Candidate {
+                node: node.id(),
+                name: &node.name,
+                zone: &node.addresses.zone,
+                live: live.binary_search(&node.process).is_ok() && node.is_willing(),
+                led: self.led_by(node.id()),
+                hosted: self.hosted_by(node.id()),
+                ..placement::Candidate::default()
+            });
         candidates.collect()
     }
 }

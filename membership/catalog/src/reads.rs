@@ -46,6 +46,12 @@ impl State {
         self.queues.range((Bound::Excluded(last), Bound::Unbounded)).map(|(id, queue)| (*id, &**queue))
     }
 
+    /// The other partitions of the same queue; none if the queue is not partitioned.
+    pub(crate) fn siblings(&self, id: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
+        let all = (0..=u16::MAX).map(move |number| id.base().with_partition(number));
+        all.map_while(|other| Some((other, self.queue(other)?))).filter(move |(other, _)| *other != id)
+    }
+
     /// A queue by its name.
     pub fn queue_named(&self, vhost: &str, name: &str) -> Result<(QueueId, &Queue), Refusal> {
         let id = self.vhost(vhost)?.queues.get(name);

@@ -29,10 +29,11 @@ fn next_step(state: &State, id: QueueId, queue: &Queue, live: &BTreeSet<Process>
     }
     let (epoch, version) = (assignment.epoch, assignment.version);
     let mut mirrors = queue.leaving().filter(|node| *node != leader.node);
-    if let Some(node) = mirrors.find(|node| can_be_spared(queue, *node)) {
+    if let Some(node) = mirrors.find(|node| can_be_spared(state, id, queue, *node)) {
         return Some(Command::Retire { queue: id, epoch, version, node });
     }
-    if queue.target.contains(&leader.node) || queue.handover.is_some() {
+    // A move chooses its own leader.
+    if queue.target.contains(&leader.node) || queue.handover.is_some() || state.balancing.active_move(id).is_some() {
         return None;
     }
     let to = state.successor(queue, live)?;
@@ -48,7 +49,10 @@ fn enough(queue: &Queue) -> bool {
 
 /// Whether as many copies as the plan wants remain without this node's. A new replica may take long
 /// to catch up, and an existing one may fail meanwhile.
-fn can_be_spared(queue: &Queue, node: NodeId) -> bool {
+fn can_be_spared(state: &State, id: QueueId, queue: &Queue, node: NodeId) -> bool {
+    if let Some(active) = state.balancing.active_move(id).filter(|active| active.step.drop.contains(&node)) {
+        return active.can_drop(queue, node);
+    }
     let assignment = &queue.assignment;
     let copies = || assignment.isr.iter().chain(&assignment.trailing);
     let stay = copies().filter(|member| member.node != node).count();
@@ -66,7 +70,7 @@ impl State {
         let queue = self.compared(id, compared)?;
         let leads = queue.assignment.leader.is_none_or(|leader| leader.node == node);
         let wanted = !queue.leaving().any(|leaving| leaving == node);
-        if leads || wanted || !enough(queue) || !can_be_spared(queue, node) {
+        if leads || wanted || !enough(queue) || !can_be_spared(self, id, queue, node) {
             return Err(Refusal::Stale(format!("node {node} cannot leave queue {id} now")));
         }
         self.amend(id, changes, |_, assignment| {

@@ -78,6 +78,7 @@ impl State {
         });
         queue.assignment = Arc::new(assignment);
         self.index.amend(id, &before, queue);
+        self.balancing.queue_changed(id, queue);
         self.share(id);
         changes.push(Change::Queue(id));
     }

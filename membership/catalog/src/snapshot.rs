@@ -6,12 +6,14 @@ use crate::State;
 const FORMAT_1: u8 = 1;
 /// The same, followed by the parts of the state that exist since cluster version 1.
 const FORMAT_2: u8 = 2;
+/// The same, followed by the parts that exist since cluster version 8.
+const FORMAT_3: u8 = 3;
 
 /// Why a snapshot cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The snapshot is empty, or a newer version wrote it.
-    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} and {FORMAT_2}")]
+    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} to {FORMAT_3}")]
     UnknownFormat(Option<u8>),
     /// The data does not match its format.
     #[error(transparent)]
@@ -23,9 +25,10 @@ pub enum SnapshotError {
 /// # Errors
 /// If serialization fails.
 pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
-    Ok(match state.since_one() {
-        Some(since_one) => postcard::to_stdvec(&(FORMAT_2, state, since_one))?,
-        None => postcard::to_stdvec(&(FORMAT_1, state))?,
+    Ok(match (state.since_one(), state.since_eight()) {
+        (Some(one), Some(eight)) => postcard::to_stdvec(&(FORMAT_3, state, one, eight))?,
+        (Some(one), None) => postcard::to_stdvec(&(FORMAT_2, state, one))?,
+        (None, _) => postcard::to_stdvec(&(FORMAT_1, state))?,
     })
 }
 
@@ -39,6 +42,10 @@ pub fn decode(data: &[u8]) -> Result<State, SnapshotError> {
         Some((&FORMAT_2, both)) => {
             let (state, since_one): (State, _) = postcard::from_bytes(both)?;
             state.with(since_one)
+        }
+        Some((&FORMAT_3, all)) => {
+            let (state, since_one, since_eight): (State, _, _) = postcard::from_bytes(all)?;
+            state.with(since_one).with_eight(since_eight)
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };

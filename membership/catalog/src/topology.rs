@@ -175,6 +175,7 @@ impl State {
         if !name.is_empty() || self.version < 8 {
             self.clear_parameters_of(name, changes);
         }
+        self.balancing.forget_vhost(name);
         self.vhosts.remove(name);
         changes.push(Change::VhostDeleted(name.to_owned()));
         for user in self.users.values_mut() {

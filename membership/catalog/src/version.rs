@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_replication::types::{Epoch, Member, QueueId};
 
 use super::State;
+use super::balance::Balancing;
 use super::command::{Change, Outcome};
 use super::queues::Queue;
 use super::unclean::Takeover;
@@ -19,7 +20,7 @@ use super::unclean::Takeover;
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
 /// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
-/// and message groups and partitions.
+/// message groups and partitions, and moves of replicas between nodes.
 pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
@@ -29,6 +30,12 @@ pub(crate) struct SinceOne {
     version: u32,
     /// Only the queues for which any of these fields is set.
     queues: BTreeMap<QueueId, OfQueue>,
+}
+
+/// The parts of the state that were added in version 8, stored after those of version 1.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SinceEight {
+    balancing: Balancing,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -79,6 +86,13 @@ impl State {
     /// Whether deleting a vhost deletes its policies.
     #[must_use]
     pub const fn deletes_policies_with_vhost(&self) -> bool {
+        self.version >= 8
+    }
+
+    /// Whether every node knows the commands that move replicas, and the rules for partitions and ties
+    /// in the placement of new queues.
+    #[must_use]
+    pub const fn moves_replicas(&self) -> bool {
         self.version >= 8
     }
 
@@ -133,6 +147,17 @@ impl State {
         };
         let queues = self.queues.iter().filter(|(_, queue)| has_any(queue));
         Some(SinceOne { version: self.version, queues: queues.map(|(id, queue)| (*id, of(queue))).collect() })
+    }
+
+    /// The part that is stored last; `None` if it is empty, as it is before version 8.
+    pub(crate) fn since_eight(&self) -> Option<SinceEight> {
+        Some(SinceEight { balancing: self.balancing.clone() }).filter(|part| *part != SinceEight::default())
+    }
+
+    /// Adds the part that was stored last.
+    #[must_use]
+    pub(crate) fn with_eight(self, SinceEight { balancing }: SinceEight) -> Self {
+        Self { balancing, ..self }
     }
 
     /// Adds the part that was stored after the rest of the state.

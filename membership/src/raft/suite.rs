@@ -43,6 +43,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
             version: String::new(),
             trust: Trust::everybody(),
             timing: Timing::default(),
+            balancing: Default::default(),
         };
         let process =
             Process { node: database.node(), incarnation: database.incarnation(), boot: database.next_boot().unwrap() };

@@ -75,6 +75,7 @@ pub(crate) fn config(name: &str) -> MembershipConfig {
         version: "test".to_owned(),
         trust: Trust::everybody(),
         timing: Timing::default(),
+        balancing: Default::default(),
     }
 }
 

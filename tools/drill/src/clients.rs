@@ -4,6 +4,8 @@
 //! at most a pause. Publisher 1 connects to a node with faults. It reconnects and sends unconfirmed
 //! messages again, so some of its messages may arrive twice, but none may be lost.
 //!
+//! Each extra queue has one more publisher and consumer on the nodes without faults.
+//!
 //! If backups refuse clients, all of these clients connect to the primary, and follow it when
 //! another node takes over.
 
@@ -39,8 +41,8 @@ const SILENCE: Duration = Duration::from_secs(1);
 pub(super) const STEADY: u32 = 0;
 /// The publisher on a node with faults.
 pub(super) const AFFECTED: u32 = 1;
-/// The first publisher of [`super::Step::Publish`]; each such step has its own.
-const BULK: u32 = 2;
+/// The publisher of the first extra queue. The publishers of [`super::Step::Publish`] follow the last one.
+const EXTRA: u32 = 2;
 
 /// Where clients connect: to nodes without faults (`steady`) and to those with faults (`affected`).
 #[derive(Clone, Debug)]
@@ -90,18 +92,20 @@ pub(super) struct Clients {
     pub(super) gaps: Gaps,
     publishers: Vec<JoinHandle<Result<PublisherOutcome, LoadError>>>,
     bulk: Vec<PublisherOutcome>,
-    consumer: Option<JoinHandle<Result<ConsumerOutcome, LoadError>>>,
-    consumes: ConsumerPlan,
+    consumers: Vec<JoinHandle<Result<ConsumerOutcome, LoadError>>>,
+    /// The consumers that have not started yet.
+    consumes: Vec<(ConsumerPlan, Arc<Gap>)>,
     publishes: PublisherPlan,
     interrupts: Interrupts,
 }
 
 /// The longest times without a confirm or a delivery.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Gaps {
-    pub(super) confirms: Arc<Gap>,
+    /// One for each queue, like `deliveries`.
+    pub(super) confirms: Vec<Arc<Gap>>,
     pub(super) affected_confirms: Arc<Gap>,
-    pub(super) deliveries: Arc<Gap>,
+    pub(super) deliveries: Vec<Arc<Gap>>,
 }
 
 /// What the clients published and consumed.
@@ -121,7 +125,8 @@ impl Clients {
         interrupts: &Interrupts,
     ) -> Self {
         let shared = Arc::new(Shared::new(run));
-        let gaps = Gaps::default();
+        let per_queue = || (0..topology.queues).map(|_| Arc::default()).collect();
+        let gaps = Gaps { confirms: per_queue(), affected_confirms: Arc::default(), deliveries: per_queue() };
         let [consumer, steady, affected] = endpoints.lists();
         let plan = |id: u32, uris: Vec<Uri>| PublisherPlan {
             id,
@@ -138,23 +143,34 @@ impl Clients {
         let publisher = |plan: PublisherPlan, gap: &Arc<Gap>| {
             runtime.spawn(Publisher::run(plan, Arc::clone(&shared), vec![Arc::clone(gap)]))
         };
-        let mut clients = Self {
-            publishes: plan(BULK, steady.clone()),
-            publishers: vec![
-                publisher(plan(STEADY, steady), &gaps.confirms),
-                publisher(plan(AFFECTED, affected), &gaps.affected_confirms),
-            ],
-            bulk: Vec::new(),
-            consumer: None,
-            consumes: ConsumerPlan {
-                uris: consumer,
+        let mut publishers = vec![publisher(plan(AFFECTED, affected), &gaps.affected_confirms)];
+        let mut consumes = Vec::new();
+        for (nth, (confirms, deliveries)) in (0_u32..).zip(gaps.confirms.iter().zip(&gaps.deliveries)) {
+            let queue = topology.queue_of(nth as usize);
+            let mut publishes = PublisherPlan { queue: queue.clone(), ..plan(STEADY, steady.clone()) };
+            if nth > 0 {
+                let extra = f64::from(load_plan.extra_queues);
+                publishes.id = EXTRA + nth - 1;
+                publishes.rate = publishes.rate.map(|(rate, _)| (rate / extra, f64::from(nth - 1) / extra));
+            }
+            publishers.push(publisher(publishes, confirms));
+            let plan = ConsumerPlan {
+                uris: consumer.clone(),
                 is_stream: false,
                 reconnect: true,
-                queue: topology.queue_of(0),
+                queue,
                 prefetch: load_plan.prefetch,
                 no_ack: false,
                 timeout,
-            },
+            };
+            consumes.push((plan, Arc::clone(deliveries)));
+        }
+        let mut clients = Self {
+            publishes: plan(EXTRA + load_plan.extra_queues, steady),
+            publishers,
+            bulk: Vec::new(),
+            consumers: Vec::new(),
+            consumes,
             shared,
             gaps,
             interrupts: interrupts.clone(),
@@ -166,15 +182,14 @@ impl Clients {
     }
 
     fn consume(&mut self, runtime: &Runtime) {
-        if self.consumer.is_none() {
-            let (shared, gap) = (Arc::clone(&self.shared), Arc::clone(&self.gaps.deliveries));
-            self.consumer = Some(runtime.spawn(Consumer::run(self.consumes.clone(), shared, vec![gap])));
+        for (plan, gap) in self.consumes.drain(..) {
+            self.consumers.push(runtime.spawn(Consumer::run(plan, Arc::clone(&self.shared), vec![gap])));
         }
     }
 
     /// Publishes this many messages, and waits until they are confirmed.
     pub(super) fn publish(&mut self, messages: u64, runtime: &Runtime) -> Result<(), DrillError> {
-        let id = BULK + u32::try_from(self.bulk.len()).unwrap_or_default();
+        let id = self.publishes.id + u32::try_from(self.bulk.len()).unwrap_or_default();
         let plan = PublisherPlan { id, messages: Some(messages), rate: None, ..self.publishes.clone() };
         let publisher = runtime.spawn(Publisher::run(plan, Arc::clone(&self.shared), Vec::new()));
         while !publisher.is_finished() {
@@ -188,7 +203,7 @@ impl Clients {
     /// reports.
     pub(super) fn flows(&self) -> bool {
         let counts = self.shared.counts();
-        self.ended() || counts.confirmed > 0 && (self.consumer.is_none() || counts.delivered > 0)
+        self.ended() || counts.confirmed > 0 && (self.consumers.is_empty() || counts.delivered > 0)
     }
 
     /// Waits for this long, but fails as soon as a client has given up.
@@ -212,13 +227,12 @@ impl Clients {
     }
 
     fn ended(&self) -> bool {
-        self.consumer.as_ref().is_some_and(JoinHandle::is_finished)
-            || self.publishers.iter().any(JoinHandle::is_finished)
+        self.consumers.iter().any(JoinHandle::is_finished) || self.publishers.iter().any(JoinHandle::is_finished)
     }
 
     /// Forgets pauses from before the first fault.
     pub(super) fn restart_gaps(&self) {
-        for gap in [&self.gaps.confirms, &self.gaps.affected_confirms, &self.gaps.deliveries] {
+        for gap in self.gaps.confirms.iter().chain(&self.gaps.deliveries).chain([&self.gaps.affected_confirms]) {
             gap.restart(self.shared.now());
         }
     }
@@ -256,10 +270,12 @@ impl Clients {
         }
         std::thread::sleep(LINGER);
         self.shared.stop_consuming.store(true, Ordering::Relaxed);
-        let consumed = match self.consumer {
-            Some(consumer) => runtime.block_on(async { outcome(consumer.await) })?,
-            None => ConsumerOutcome::default(),
-        };
+        let mut consumed = ConsumerOutcome::default();
+        for consumer in self.consumers {
+            let one = runtime.block_on(async { outcome(consumer.await) })?;
+            consumed.deliveries.merge(&one.deliveries);
+            consumed.connections_lost += one.connections_lost;
+        }
         let mut published = published.into_iter().collect::<Result<Vec<_>, LoadError>>()?;
         published.extend(self.bulk);
         Ok(Done { published, consumed })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_amqp::uri::Uri;
-use warren_http_client::model::QueueRow;
+use warren_http_client::model::{BalanceView, QueueRow};
 
 use crate::FaultError;
 
@@ -42,6 +42,12 @@ pub enum Fault {
     Undrain(String),
     /// Spreads leaders evenly.
     Rebalance,
+    /// Spreads replicas and leaders evenly. Done when all moves have ended.
+    RebalanceReplicas,
+    /// Adds nodes until there are this many. Done when they serve clients.
+    Grow(usize),
+    /// Decommissions the last nodes until this many are left. Done when they are removed.
+    Shrink(usize),
     /// Sets the node's wall clock this many seconds ahead of the true time.
     Jump(String, i64),
 }
@@ -94,6 +100,12 @@ pub trait Cluster {
     /// # Errors
     /// The node did not respond.
     fn raft_leader(&self, node: &str) -> Result<Option<String>, FaultError>;
+
+    /// How the queues are spread over the nodes.
+    ///
+    /// # Errors
+    /// The first node did not respond.
+    fn balance(&self) -> Result<BalanceView, FaultError>;
 }
 
 /// The queue, as seen by the first node that answers.

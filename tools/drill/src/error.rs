@@ -92,6 +92,17 @@ pub enum FaultError {
     /// This node was not drained within this many seconds.
     #[error("{0} still leads queues after {1} s")]
     DrainTimeout(String, u64),
+    /// A change of the cluster did not finish in time.
+    #[error("timed out after {seconds} s waiting for {what}")]
+    Timeout {
+        /// What the drill waited for.
+        what: &'static str,
+        /// How long it waited.
+        seconds: u64,
+    },
+    /// The user interrupted the wait for a change of the cluster.
+    #[error("interrupted")]
+    Interrupted,
     /// The node has not applied the policy file yet.
     #[error("no policies are in effect")]
     NoPolicies,
@@ -124,6 +135,9 @@ pub enum Unsupported {
     /// The drill cannot use an existing cluster, because it does not delete its idle queues.
     #[error("the drill leaves too many queues behind for an existing cluster; omit --data")]
     LeavesQueues,
+    /// The drill adds or removes nodes, and expects the default placement.
+    #[error("the drill changes the number of nodes; omit --data, --policy and --witness")]
+    Resizes,
     /// The process is not privileged.
     #[error("creating network namespaces and disks requires root")]
     NeedsRoot,

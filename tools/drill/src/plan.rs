@@ -19,6 +19,9 @@ pub struct Plan {
     pub name: String,
     /// What it tests, in a sentence.
     pub about: String,
+    /// How many nodes a cluster has that is made for the drill.
+    #[serde(default = "default_nodes")]
+    pub nodes: usize,
     /// Whether each node needs an IP address of its own, so that the network between nodes can be
     /// cut.
     #[serde(default)]
@@ -39,6 +42,15 @@ pub struct Plan {
     pub step: Vec<Step>,
 }
 
+const fn default_nodes() -> usize {
+    3
+}
+
+/// The largest cluster of a drill.
+const MAX_NODES: usize = 64;
+/// Each extra queue takes two connections.
+const MAX_EXTRA_QUEUES: u32 = 500;
+
 /// The load of a drill.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
@@ -57,6 +69,8 @@ pub struct Load {
     pub after: Period,
     /// When messages are consumed.
     pub consume: Consume,
+    /// Further queues, each with a publisher and a consumer. These publishers share one `rate`.
+    pub extra_queues: u32,
 }
 
 impl Default for Load {
@@ -69,6 +83,7 @@ impl Default for Load {
             before: Period::millis(2000),
             after: Period::millis(1000),
             consume: Consume::Always,
+            extra_queues: 0,
         }
     }
 }
@@ -150,8 +165,17 @@ pub enum Step {
     Drain { nodes: Who },
     /// Lets these nodes lead again.
     Undrain { nodes: Who },
-    /// Spreads leaders evenly.
-    Rebalance {},
+    /// Spreads leaders evenly. With `replicas`, it moves replicas too and waits for the end.
+    Rebalance {
+        #[serde(default)]
+        replicas: bool,
+    },
+    /// Adds nodes until there are this many.
+    Grow { to: usize },
+    /// Decommissions the last nodes until this many are left.
+    Shrink { to: usize },
+    /// Fails the drill unless the replicas and the leaders of every node are this close to the mean.
+    Balanced { within_percent: u32 },
     /// Sets the wall clock this many seconds ahead of the true time; behind it if negative.
     Jump { nodes: Who, seconds: i64 },
     /// Restarts one node after the other, waiting each time until all replicas are in sync.
@@ -165,7 +189,7 @@ pub enum Step {
 }
 
 /// The built-in drills.
-const CATALOGUE: [&str; 25] = [
+const CATALOGUE: &[&str] = &[
     include_str!("../../../deploy/drills/kill-leader.toml"),
     include_str!("../../../deploy/drills/kill-mirror.toml"),
     include_str!("../../../deploy/drills/kill-raft-leader.toml"),
@@ -177,6 +201,8 @@ const CATALOGUE: [&str; 25] = [
     include_str!("../../../deploy/drills/stop-leader.toml"),
     include_str!("../../../deploy/drills/rolling-restart.toml"),
     include_str!("../../../deploy/drills/drain.toml"),
+    include_str!("../../../deploy/drills/grow.toml"),
+    include_str!("../../../deploy/drills/shrink.toml"),
     include_str!("../../../deploy/drills/catch-up.toml"),
     include_str!("../../../deploy/drills/catch-up-under-load.toml"),
     include_str!("../../../deploy/drills/many-queues.toml"),
@@ -216,7 +242,47 @@ impl Plan {
         if plan.step.is_empty() {
             return Err(DrillError::Plan(format!("{}: the drill has no steps", plan.name)));
         }
+        plan.check_sizes().map_err(|problem| DrillError::Plan(format!("{}: {problem}", plan.name)))?;
         Ok(plan)
+    }
+
+    fn check_sizes(&self) -> Result<(), String> {
+        let (mut nodes, mut has_shrunk) = (self.nodes, false);
+        if !self.sizes().all(|size| (3..=MAX_NODES).contains(&size)) {
+            return Err(format!("the cluster must have 3 to {MAX_NODES} nodes"));
+        }
+        if self.load.extra_queues > MAX_EXTRA_QUEUES {
+            return Err(format!("`extra-queues` must be at most {MAX_EXTRA_QUEUES}"));
+        }
+        for step in &self.step {
+            match *step {
+                Step::Grow { .. } if self.network || self.disk.is_some() || has_shrunk => {
+                    return Err("`grow` cannot follow `shrink`, or be combined with `network` or `disk`".to_owned());
+                }
+                Step::Grow { to } if to > nodes => nodes = to,
+                Step::Shrink { to } if to < nodes => (nodes, has_shrunk) = (to, true),
+                Step::Grow { to } | Step::Shrink { to } => {
+                    return Err(format!("a step to {to} nodes does not fit a cluster of {nodes}"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The numbers of nodes that the cluster has during the drill.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = usize> {
+        let changes = self.step.iter().filter_map(|step| match step {
+            Step::Grow { to } | Step::Shrink { to } => Some(*to),
+            _ => None,
+        });
+        std::iter::once(self.nodes).chain(changes)
+    }
+
+    /// Whether the drill adds or removes nodes, so that each run needs a new cluster.
+    #[must_use]
+    pub fn resizes(&self) -> bool {
+        self.sizes().count() > 1
     }
 
     /// All drills that are built in.
@@ -319,9 +385,14 @@ impl Step {
             | Self::Lose { nodes, .. }
             | Self::Jump { nodes, .. } => vec![nodes],
             Self::Roll {} => vec![&Who::All],
-            Self::Rebalance {} | Self::Heal {} | Self::Publish { .. } | Self::Wait { .. } | Self::InSync {} => {
-                Vec::new()
-            }
+            Self::Rebalance { .. }
+            | Self::Grow { .. }
+            | Self::Shrink { .. }
+            | Self::Balanced { .. }
+            | Self::Heal {}
+            | Self::Publish { .. }
+            | Self::Wait { .. }
+            | Self::InSync {} => Vec::new(),
         }
     }
 
@@ -381,7 +452,13 @@ impl Step {
             Self::Jump { nodes, seconds } => format!("shift the clock of {} by {seconds:+} s", names(nodes)),
             Self::Drain { nodes } => format!("drain {}", names(nodes)),
             Self::Undrain { nodes } => format!("undrain {}", names(nodes)),
-            Self::Rebalance {} => "rebalance leaders".to_owned(),
+            Self::Rebalance { replicas: false } => "rebalance leaders".to_owned(),
+            Self::Rebalance { replicas: true } => "rebalance replicas and leaders".to_owned(),
+            Self::Grow { to } => format!("add nodes until there are {to}"),
+            Self::Shrink { to } => format!("decommission nodes until {to} are left"),
+            Self::Balanced { within_percent } => {
+                format!("check that replicas and leaders per node are within {within_percent}% of the mean")
+            }
             Self::Roll {} => "restart the nodes one by one".to_owned(),
             Self::Publish { messages } => format!("publish {}", plural(messages, "message")),
             Self::Wait { time: period } => format!("wait {}", time(period)),
@@ -416,6 +493,8 @@ mod tests {
         assert!(plan("do = \"kil\"\nnodes = \"leader\"").is_err());
         assert!(plan("do = \"kill\"\nnodes = \"boss\"").is_err());
         assert!(plan("do = \"kill\"\nnodes = \"leader\"\nmore = 1").is_err());
+        assert!(plan("do = \"grow\"\nto = 4").is_ok_and(|plan| plan.resizes()));
+        assert!(plan("do = \"grow\"\nto = 3").is_err() && plan("do = \"shrink\"\nto = 2").is_err());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use warren_http_client::model::{UncleanRow, Watch};
+use warren_http_client::model::{NodeLoadRow, UncleanRow, Watch};
 use warren_load::{Deliveries, PublisherOutcome};
 use warren_replication::plural;
 
@@ -87,6 +87,9 @@ pub struct Report {
     pub most_memory: Option<u64>,
     /// Messages confirmed per second.
     pub confirmed_per_second: Rates,
+    /// The replicas and leaders of each node, if the drill checks their balance.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeLoadRow>,
     /// Counters over time, and when each step was taken.
     #[serde(skip)]
     pub watch: Watch,
@@ -169,6 +172,21 @@ impl Report {
     }
 }
 
+/// Describes each node whose replicas or leaders differ from the mean by more than this percentage.
+pub(super) fn uneven(nodes: &[NodeLoadRow], percent: u32) -> Vec<String> {
+    let mut failures = Vec::new();
+    for (noun, of) in [("replica", (|node| node.replicas) as fn(&NodeLoadRow) -> u64), ("leader", |node| node.leaders)]
+    {
+        let (total, count) = (nodes.iter().map(of).sum::<u64>(), nodes.len() as u64);
+        let is_off = |node: &&NodeLoadRow| (of(node) * count).abs_diff(total) * 100 > total * u64::from(percent);
+        failures.extend(nodes.iter().filter(is_off).map(|node| {
+            let (held, mean) = (plural(of(node), noun), total as f64 / count as f64);
+            format!("{} has {held}, more than {percent}% from the mean of {mean:.1}", node.name)
+        }));
+    }
+    failures
+}
+
 pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -180,6 +198,19 @@ mod tests {
     use super::super::clients::STEADY;
     use super::*;
     use warren_load::{ConsumerOutcome, Stamp};
+
+    #[test]
+    fn a_node_too_far_from_the_mean_is_a_failure() {
+        let node = |(name, replicas, leaders): (&str, u64, u64)| NodeLoadRow {
+            name: name.into(),
+            replicas,
+            leaders,
+            ..Default::default()
+        };
+        assert_eq!(uneven(&[("a", 27, 9), ("b", 33, 11)].map(node), 10), Vec::<String>::new());
+        let failures = uneven(&[("a", 30, 8), ("b", 30, 11), ("c", 30, 11)].map(node), 10);
+        assert_eq!(failures, ["a has 8 leaders, more than 10% from the mean of 10.0"]);
+    }
 
     /// Two publishers with three confirmed messages each.
     fn published() -> Vec<PublisherOutcome> {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use warren_amqp::Value;
 use warren_amqp::uri::Uri;
-use warren_http_client::model::{QueueRow, UncleanRow};
-use warren_load::{Counts, LoadError, Topology};
+use warren_http_client::model::{NodeLoadRow, QueueRow, UncleanRow};
+use warren_load::{Counts, Gap, LoadError, Topology};
 use warren_local_cluster::Interrupts;
 use warren_replication::plural;
 
@@ -17,12 +17,14 @@ use super::cluster::{find_queue, is_in_sync};
 use super::idle::{self, Idle};
 use super::plan::{Plan, Roles, Step, Who};
 use super::recorder::Recorder;
-use super::report::{Rates, Report, millis};
-use super::{Cluster, DrillError, Fault, Journal};
+use super::report::{Rates, Report, millis, uneven};
+use super::{Cluster, DrillError, Fault, FaultError, Journal};
 
 /// How long an unused queue of a drill is kept, in milliseconds: one day. An interrupted drill
 /// leaves its queue behind, and the cluster may outlive the drill.
 const QUEUE_EXPIRY_MS: i32 = 86_400_000;
+/// How long the catalog may take for the change that proves its majority.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A drill that is ready to run.
 #[derive(Clone, Debug)]
@@ -47,6 +49,7 @@ struct Execution<'a, C> {
     recorder: Recorder,
     runtime: &'a Runtime,
     roles: Roles,
+    topology: &'a Topology,
     queue: String,
     idle: Idle,
     log: &'a dyn Fn(&str),
@@ -58,6 +61,9 @@ struct Execution<'a, C> {
     rates: Rates,
     /// Takeovers that may have lost messages, as reported by the cluster, by epoch.
     takeovers: BTreeMap<u64, UncleanRow>,
+    /// What the nodes held at the last [`Step::Balanced`], and the failures of all such steps.
+    loads: Vec<NodeLoadRow>,
+    failures: Vec<String>,
 }
 
 impl Drill {
@@ -75,7 +81,7 @@ impl Drill {
         let run: u32 = rand::random();
         let topology = Topology {
             prefix: format!("{}-{run:08x}", self.queue_prefix),
-            queues: 1,
+            queues: 1 + self.plan.load.extra_queues as usize,
             durable: true,
             arguments: vec![("x-expires".to_owned(), Value::I32(QUEUE_EXPIRY_MS))],
         };
@@ -85,7 +91,11 @@ impl Drill {
         if self.plan.queues > 0 {
             log(&format!("declaring {}", plural(self.plan.queues, "idle queue")));
         }
-        let nodes: Vec<_> = cluster.nodes().into_iter().filter(|(name, _)| !cluster.is_witness(name)).collect();
+        let mut nodes: Vec<_> = cluster.nodes().into_iter().filter(|(name, _)| !cluster.is_witness(name)).collect();
+        if self.plan.resizes() {
+            // Clients use only the nodes that are there from start to end.
+            nodes.truncate(self.plan.sizes().min().unwrap_or_default());
+        }
         let uris: Vec<Uri> = nodes.iter().map(|(_, uri)| uri.clone()).collect();
         let idle = Idle::declare(&topology, self.plan.queues, &uris, runtime)?;
         let (begun, roles) = self.until("a leader with in-sync mirrors", || roles(cluster, &queue))?;
@@ -117,6 +127,7 @@ impl Drill {
             recorder,
             runtime,
             roles,
+            topology: &topology,
             queue,
             idle,
             log,
@@ -125,22 +136,28 @@ impl Drill {
             in_sync: None,
             rates: Rates::default(),
             takeovers: BTreeMap::new(),
+            loads: Vec::new(),
+            failures: Vec::new(),
         };
         let result = execution.steps();
-        if let Err(DrillError::Interrupted) = result {
+        if let Err(DrillError::Interrupted | DrillError::Cluster(FaultError::Interrupted)) = result {
             return Err(DrillError::Interrupted);
         }
         execution.poll_queue();
-        let Execution { cluster, load, recorder, in_sync, rates, takeovers, queue, .. } = execution;
+        let Execution { cluster, load, recorder, in_sync, rates, takeovers, queue, loads, failures, .. } = execution;
+        (report.nodes, report.failures) = (loads, failures);
         report.confirmed_per_second = rates;
         // The load is stopped even if a step failed. That step's error is reported first.
         let gaps = load.gaps.clone();
         let now = load.shared.now();
-        report.longest_confirm_gap_ms = millis(gaps.confirms.longest(now));
+        let longest = |gaps: &[Arc<Gap>]| gaps.iter().map(|gap| millis(gap.longest(now))).max().unwrap_or_default();
+        report.longest_confirm_gap_ms = longest(&gaps.confirms);
         report.longest_confirm_gap_of_hurt_client_ms = millis(gaps.affected_confirms.longest(now));
-        report.longest_delivery_gap_ms = millis(gaps.deliveries.longest(now));
-        let is_left =
-            || find_queue(cluster, &queue).is_none_or(|row| row.state != "running" || row.ready + row.unacked > 0);
+        report.longest_delivery_gap_ms = longest(&gaps.deliveries);
+        let has_messages = |queue: String| {
+            find_queue(cluster, &queue).is_none_or(|row| row.state != "running" || row.ready + row.unacked > 0)
+        };
+        let is_left = || queue_names(&topology).any(has_messages);
         let done = load.stop(self.timeout, runtime, is_left);
         report.watch = recorder.end();
         result?;
@@ -185,6 +202,11 @@ impl Drill {
     }
 }
 
+/// The queues under load.
+fn queue_names(topology: &Topology) -> impl Iterator<Item = String> {
+    (0..topology.queues).map(|nth| topology.queue_of(nth).to_string())
+}
+
 /// A node that serves clients, to declare and delete queues.
 fn serving_node(cluster: &impl Cluster) -> Option<Uri> {
     cluster.nodes().into_iter().find(|(name, _)| cluster.accepts_clients(name).unwrap_or(false)).map(|(_, uri)| uri)
@@ -221,7 +243,7 @@ impl<C: Cluster> Execution<'_, C> {
     fn step(&mut self, step: &Step) -> Result<(), DrillError> {
         let what = step.describe(&self.roles);
         (self.log)(&what);
-        if !matches!(step, Step::Wait { .. } | Step::InSync {}) {
+        if !matches!(step, Step::Wait { .. } | Step::InSync {} | Step::Balanced { .. }) {
             self.recorder.mark(&what);
         }
         match step {
@@ -236,7 +258,16 @@ impl<C: Cluster> Execution<'_, C> {
             Step::Free { nodes } => self.each(*nodes, Fault::Free),
             Step::Drain { nodes } => self.each(*nodes, Fault::Drain),
             Step::Undrain { nodes } => self.each(*nodes, Fault::Undrain),
-            Step::Rebalance {} => self.fault(&Fault::Rebalance),
+            Step::Rebalance { replicas: false } => self.fault(&Fault::Rebalance),
+            Step::Rebalance { replicas: true } => self.fault(&Fault::RebalanceReplicas),
+            Step::Grow { to } => self.fault(&Fault::Grow(*to)),
+            Step::Shrink { to } => self.fault(&Fault::Shrink(*to)),
+            Step::Balanced { within_percent } => {
+                self.loads = self.cluster.balance()?.nodes;
+                self.loads.retain(|node| !self.cluster.is_witness(&node.name));
+                self.failures.extend(uneven(&self.loads, *within_percent));
+                Ok(())
+            }
             Step::Jump { nodes, seconds } => self.each(*nodes, |node| Fault::Jump(node, *seconds)),
             Step::Slow { nodes, delay, loss_percent } => {
                 self.each(*nodes, |node| Fault::Slow(node, delay.get(), *loss_percent))
@@ -302,19 +333,36 @@ impl<C: Cluster> Execution<'_, C> {
         Some(row)
     }
 
+    fn is_queue_in_sync(&mut self) -> bool {
+        self.poll_queue().is_some_and(|row| row.leader.is_some() && is_in_sync(&row))
+    }
+
+    /// Whether the catalog can be changed. Without a majority, nodes keep reporting the last in-sync sets.
+    fn has_majority(&self) -> bool {
+        let probe = Topology { prefix: format!("{}-probe", self.topology.prefix), queues: 1, ..self.topology.clone() };
+        serving_node(self.cluster).is_some_and(|uri| {
+            let change = async { probe.declare(&uri).await.is_ok() && probe.delete(&uri).await.is_ok() };
+            self.runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, change).await }).unwrap_or(false)
+        })
+    }
+
     /// Waits until all replicas are in sync. If that takes too long, the report says so.
     fn in_sync(&mut self) -> Result<(), DrillError> {
         self.in_sync = None;
         let begun = Instant::now();
         let mut others = self.idle.samples();
+        others.extend(queue_names(self.topology).skip(1));
         while begun.elapsed() < self.drill.timeout {
             self.load.wait(POLL_INTERVAL)?;
-            let is_back = self.poll_queue().is_some_and(|row| row.leader.is_some() && is_in_sync(&row));
-            if is_back && idle::are_in_sync(self.cluster, &mut others) {
-                let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
-                let (last_change, counts) = &self.last_change;
-                self.in_sync = Some((last_change.elapsed(), since_fault));
-                self.rates.catching_up = Some(self.load.shared.counts().confirmed_per_second(counts));
+            if !self.is_queue_in_sync() || !idle::are_in_sync(self.cluster, &mut others) {
+                continue;
+            }
+            let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
+            let (last_change, counts) = &self.last_change;
+            let (since_change, rate) = (last_change.elapsed(), self.load.shared.counts().confirmed_per_second(counts));
+            if self.has_majority() && self.is_queue_in_sync() {
+                self.in_sync = Some((since_change, since_fault));
+                self.rates.catching_up = Some(rate);
                 self.recorder.mark("all in sync");
                 (self.log)("all replicas are in sync");
                 return Ok(());

@@ -171,6 +171,17 @@ pub struct ReadRequest {
     pub first: Index,
     /// About how many bytes to read; at least one entry is returned.
     pub max_bytes: usize,
+    /// Set if the entries are for a mirror that is not in sync.
+    pub mirror: Option<CatchUp>,
+}
+
+/// The mirror that a read is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CatchUp {
+    /// Its node.
+    pub node: NodeId,
+    /// Whether it has nearly caught up, so that commits may wait for it (§4.4).
+    pub is_close: bool,
 }
 
 /// A message in a delay queue, and where it is in the log.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use warren_broker::counters::Counters;
 use warren_broker::ports::Broker;
 use warren_catalog::State;
+use warren_catalog::balance::{Conditions, Weights};
 use warren_http_client::model::{NodeRow, Resources};
 use warren_replication::types::NodeId;
 use warren_store::CommitStats;
@@ -36,6 +37,12 @@ pub trait Cluster: Broker {
 
     /// All nodes of the cluster.
     fn nodes(&self) -> Vec<NodeRow>;
+
+    /// Which nodes are alive, and which cannot take replicas because of an alarm.
+    fn conditions(&self) -> Conditions;
+
+    /// The size and traffic of all queues, as their leaders last reported them.
+    fn weights(&self) -> BoxFuture<'_, Weights>;
 
     /// The node's current counters and gauges.
     fn stats(&self) -> NodeStats;

@@ -15,6 +15,7 @@ use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalErro
 use warren_broker::routing::Routes;
 use warren_broker::shard::ScheduledMessage;
 use warren_broker::traces::Noted;
+use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
 use warren_membership::Usage;
@@ -237,6 +238,14 @@ impl Cluster for FakeCluster {
             |name: &str| NodeRow { name: name.to_owned(), alive: false, raft: "follower".to_owned(), ..here.clone() };
         let others: Vec<NodeRow> = others.into_iter().map(down).collect();
         [vec![here], others].concat()
+    }
+
+    fn conditions(&self) -> Conditions {
+        Conditions { live: [process()].into(), ..Conditions::default() }
+    }
+
+    fn weights(&self) -> BoxFuture<'_, Weights> {
+        Box::pin(std::future::ready(Weights::default()))
     }
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use warren_catalog::balance::{Weight, Weights};
 use warren_http_client::model::{Count, QueueStats, Rates};
 use warren_membership::Membership;
 use warren_policy::QueueType;
@@ -112,12 +113,23 @@ impl Sampler {
             previous = Some(read);
             // Numbers can always be written as JSON.
             membership.set_figures(serde_json::to_string(&sample).unwrap_or_default());
+            membership.set_weights(self.weights());
             for (process, sample) in membership.figures_elsewhere().await {
                 if let Ok((at, values)) = serde_json::from_str::<NodeSample>(&sample) {
                     self.remember(process, at, &values);
                 }
             }
         }
+    }
+
+    /// The size and traffic of the queues that were led here at the last reading.
+    fn weights(&self) -> Weights {
+        let last = self.last.lock().clone().unwrap_or_default();
+        let weigh = |status: &QueueStatus| {
+            let Rates { publish, deliver, .. } = self.rates(status.queue);
+            (status.queue, Weight { bytes: status.bytes, rate: (publish + deliver).round() as u64 })
+        };
+        Weights::summarize(last.iter().filter(|status| status.leading).map(weigh).collect())
     }
 
     /// Takes one sample, and returns it with the time of the reading. Rates are measured since `previous`.

@@ -1,6 +1,7 @@
 //! The JSON types of the management API, for its server and for the `warren` commands.
 
 mod backup;
+mod balance;
 mod drills;
 mod groups;
 mod queues;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use warren_config::Secret;
 
 pub use backup::*;
+pub use balance::*;
 pub use drills::*;
 pub use groups::*;
 pub use queues::*;
@@ -115,19 +117,6 @@ pub struct DrainView {
     /// Queues that are unavailable when it stops, because no other live node has a copy:
     /// `QUEUE in VHOST`.
     pub stuck: Vec<String>,
-}
-
-/// A queue that gets another leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MoveRow {
-    /// The queue.
-    pub queue: String,
-    /// Its virtual host.
-    pub vhost: String,
-    /// The node that leads it.
-    pub from: String,
-    /// The node that is going to lead it.
-    pub to: String,
 }
 
 /// The result of importing definitions: `POST /api/definitions` with `Accept:` [`WARREN_JSON`].

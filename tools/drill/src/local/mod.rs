@@ -1,10 +1,11 @@
-//! The cluster on this machine that a drill uses: an existing one, or three temporary nodes.
+//! The cluster on this machine that a drill uses: an existing one, or temporary nodes.
 
 mod clock;
 mod command;
 mod delay;
 mod disk;
 mod network;
+mod resize;
 
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -12,15 +13,13 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use warren_amqp::uri::Uri;
-use warren_http_client::model::{ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
+use warren_http_client::model::{BalanceView, ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
 use warren_http_client::{Client, encode};
 use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, process};
 
 use self::network::Network;
 use crate::{Cluster, Drill, DrillError, Fault, FaultError, Plan, Step, Unsupported};
 
-/// How many nodes a cluster has that is made for a drill.
-const NODES: usize = 3;
 /// How long a node may take to stop, and all nodes to serve.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of requests; it is short, since a node may be frozen.
@@ -40,8 +39,11 @@ pub struct Local {
     repairs: Vec<Fault>,
     /// The nodes that the drill has started. One that hangs early has no pid file.
     started: Vec<Child>,
-    /// How long a drain may take.
-    drain_timeout: Duration,
+    /// How long a drain, a rebalance or a change of the number of nodes may take.
+    timeout: Duration,
+    /// The configuration options of new nodes.
+    settings: Vec<(String, String)>,
+    interrupts: Interrupts,
     /// Receives messages about the cleanup, which cannot return errors.
     warn: fn(&str),
 }
@@ -59,6 +61,9 @@ impl Local {
         let clocks = jumps(plan);
         if (plan.network || plan.disk.is_some() || clocks) && data.is_some() {
             return Err(Unsupported::NeedsOwnNodes);
+        }
+        if plan.resizes() && data.is_some() {
+            return Err(Unsupported::Resizes);
         }
         if plan.queues > 0 && data.is_some() {
             return Err(Unsupported::LeavesQueues);
@@ -94,12 +99,14 @@ impl Local {
             clocks: false,
             repairs: Vec::new(),
             started: Vec::new(),
-            drain_timeout: drill.timeout,
+            timeout: drill.timeout,
+            settings: drill.plan.settings.clone().into_iter().collect(),
+            interrupts: drill.interrupts.clone(),
             warn,
         }
     }
 
-    /// Starts three temporary nodes with this policy file. With `witness`, the third only votes. `warn`
+    /// Starts temporary nodes with this policy file. With `witness`, the last only votes. `warn`
     /// receives messages about the cleanup.
     ///
     /// # Errors
@@ -107,14 +114,14 @@ impl Local {
     pub fn create(drill: &Drill, policy: Option<&Path>, witness: bool, warn: fn(&str)) -> Result<Self, DrillError> {
         let Drill { plan, interrupts, .. } = drill;
         let directory = std::env::temp_dir().join(format!("warren-drill-{:08x}", rand::random::<u32>()));
-        let network = plan.network.then(|| Network::create(NODES)).transpose()?;
+        let network = plan.network.then(|| Network::create(plan.nodes)).transpose()?;
         let mut settings: Vec<(String, String)> = plan.settings.clone().into_iter().collect();
         if network.is_some() {
             // Clients connect over the bridge, not over loopback.
             settings.push(("users.loopback-only".to_owned(), "[]".to_owned()));
         }
         let options = Options {
-            nodes: Some(NODES),
+            nodes: Some(plan.nodes),
             amqp_port: Some(0),
             http_port: Some(0),
             policy,
@@ -253,10 +260,10 @@ impl Local {
     fn drain(&self, name: &str) -> Result<(), FaultError> {
         let client = Self::client(self.node(name)?);
         let mut view: DrainView = client.put(&drain_path(name), &())?;
-        let deadline = Instant::now() + self.drain_timeout;
+        let deadline = Instant::now() + self.timeout;
         while view.moving + view.waiting > 0 {
             if Instant::now() > deadline {
-                return Err(FaultError::DrainTimeout(name.to_owned(), self.drain_timeout.as_secs()));
+                return Err(FaultError::DrainTimeout(name.to_owned(), self.timeout.as_secs()));
             }
             std::thread::sleep(POLL_INTERVAL);
             view = client.get(&drain_path(name), &[])?;
@@ -309,11 +316,12 @@ impl Local {
                 undrained.map(drop).map_err(FaultError::from)
             }
             Fault::Rebalance => {
-                let first =
-                    self.layout.nodes.first().ok_or_else(|| ClusterError::NoCluster(self.layout.directory.clone()))?;
-                let moves: Result<Vec<MoveRow>, _> = Self::client(first).post("/api/queues/rebalance", &());
+                let moves: Result<Vec<MoveRow>, _> = self.first_client()?.post("/api/queues/rebalance", &());
                 moves.map(drop).map_err(FaultError::from)
             }
+            Fault::RebalanceReplicas => self.rebalance_replicas(),
+            Fault::Grow(nodes) => self.grow(*nodes),
+            Fault::Shrink(nodes) => self.shrink(*nodes),
             Fault::Jump(node, seconds) => clock::set(&self.node(node)?.directory, *seconds),
         }
     }
@@ -393,5 +401,9 @@ impl Cluster for Local {
 
     fn raft_leader(&self, node: &str) -> Result<Option<String>, FaultError> {
         self.view(node).map(|view| view.raft_leader)
+    }
+
+    fn balance(&self) -> Result<BalanceView, FaultError> {
+        Ok(self.first_client()?.get("/api/balance", &[])?)
     }
 }

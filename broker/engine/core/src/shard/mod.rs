@@ -17,7 +17,9 @@ mod scheduled;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -25,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Clock, Damage, Moment, Process, QueueId};
+use warren_replication::types::{Clock, Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage};
 
@@ -36,6 +38,7 @@ use crate::transfer::{Reports, ToMover};
 use driver::{Driver, OfNode};
 use mailbox::{Mail, Mailbox};
 use reader::Readers;
+use throttle::Throttle;
 
 pub use recovery::RecoveryFailure;
 pub use scheduled::ScheduledMessage;
@@ -96,6 +99,7 @@ struct Inner {
     recovered: Vec<QueueId>,
     damaged: Vec<(QueueId, Damage)>,
     traces: Arc<Traces>,
+    throttle: Arc<Throttle>,
 }
 
 impl Shards {
@@ -128,7 +132,8 @@ impl Shards {
             },
             |error| fatal("a write to the store failed", &error),
         )?;
-        let readers = Readers::start(config.store.clone(), mailboxes.clone())?;
+        let throttle = Arc::<Throttle>::default();
+        let readers = Readers::start(config.store.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
         let lease = Arc::new(AtomicU64::new(0));
         let traces = Arc::<Traces>::default();
         let node = OfNode {
@@ -147,8 +152,22 @@ impl Shards {
             }));
         }
         Ok(Self {
-            inner: Arc::new(Inner { mailboxes, commit, store: config.store, lease, recovered, damaged, traces }),
+            inner: Arc::new(Inner {
+                mailboxes,
+                commit,
+                store: config.store,
+                lease,
+                recovered,
+                damaged,
+                traces,
+                throttle,
+            }),
         })
+    }
+
+    /// Limits the bytes per second that this node sends to these replicas, together, while they catch up.
+    pub fn limit_moves(&self, bandwidth: Option<u64>, replicas: BTreeSet<(QueueId, NodeId)>) {
+        self.inner.throttle.set(bandwidth, replicas);
     }
 
     /// The queues that were found in the store. Those that are missing in the applied catalog have

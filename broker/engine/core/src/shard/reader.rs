@@ -1,9 +1,10 @@
 //! Reads entries of logs that are no longer in memory, for mirrors that are behind and for
 //! consumers of long queues. Two threads do this for the whole node, so that a turn never waits for
-//! the disk, and the disk never gets too many reads at once.
+//! the disk, and the disk never gets too many reads at once. A third does the reads that are subject to
+//! the bandwidth limit of moves.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use warren_store::{LogStore, is_shortage};
 
 use super::fatal;
 use super::mailbox::{Mail, Mailbox};
+use super::throttle::{Read, Throttle};
 
 const THREADS: usize = 2;
 /// How long to wait before a read is tried again that failed for lack of a resource.
@@ -21,36 +23,49 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Takes the shards' read requests.
 #[derive(Clone)]
 pub(super) struct Readers {
-    requests: Sender<(usize, ReadRequest)>,
+    requests: Sender<Read>,
+    throttle: Arc<Throttle>,
 }
 
 impl Readers {
     /// Starts the threads. Answers go to the mailbox of the shard that asked. The threads end when
     /// the last handle is dropped.
-    pub(super) fn start(store: Arc<dyn LogStore>, mailboxes: Vec<Mailbox>) -> std::io::Result<Self> {
+    pub(super) fn start(
+        store: Arc<dyn LogStore>,
+        mailboxes: Vec<Mailbox>,
+        throttle: Arc<Throttle>,
+    ) -> std::io::Result<Self> {
         let (requests, receiver) = channel();
         let receiver = Arc::new(Mutex::new(receiver));
-        for number in 0..THREADS {
+        for number in 0..=THREADS {
             let (store, receiver, mailboxes) = (store.clone(), receiver.clone(), mailboxes.clone());
+            let throttle = Arc::clone(&throttle);
+            let next = {
+                let throttle = Arc::clone(&throttle);
+                move || if number < THREADS { receiver.lock().recv().ok() } else { throttle.next() }
+            };
             std::thread::Builder::new()
                 .name(format!("log-reader-{number}"))
-                .spawn(move || run(&*store, &receiver, &mailboxes))?;
+                .spawn(move || run(&*store, next, &mailboxes, &throttle))?;
         }
-        Ok(Self { requests })
+        Ok(Self { requests, throttle })
     }
 
     /// Requests a read for a shard.
     pub(super) fn read(&self, shard: usize, request: ReadRequest) {
-        let _ = self.requests.send((shard, request));
+        if let Some(read) = self.throttle.admit((shard, request)) {
+            let _ = self.requests.send(read);
+        }
     }
 }
 
-fn run(store: &dyn LogStore, requests: &Mutex<Receiver<(usize, ReadRequest)>>, mailboxes: &[Mailbox]) {
-    loop {
-        let Ok((shard, request)) = requests.lock().recv() else { return };
+fn run(store: &dyn LogStore, next: impl FnMut() -> Option<Read>, mailboxes: &[Mailbox], throttle: &Throttle) {
+    for (shard, request) in std::iter::from_fn(next) {
         let entries = read(store, &request);
+        throttle.charge(&request, entries.iter().map(Bytes::len).sum());
         mailboxes[shard].put(Mail::Input(Input::Read { request: request.request, entries }));
     }
+    throttle.close();
 }
 
 fn read(store: &dyn LogStore, request: &ReadRequest) -> Vec<Bytes> {

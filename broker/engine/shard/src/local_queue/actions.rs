@@ -10,7 +10,7 @@ use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::leader::Leader;
 use crate::sleeper::Sleeper;
-use crate::step::{CatalogRequest, Totals, Transfers};
+use crate::step::{CatalogRequest, CatchUp, ReadRequest, Totals, Transfers};
 use crate::stream::Stream;
 
 /// A list of actions with more room than this is not kept for reuse.
@@ -46,7 +46,12 @@ impl LocalQueue {
                 if reader == turn.cluster.me.node {
                     turn.effects.reads.extend(turn.reads.in_turn(read));
                 } else {
-                    turn.effects.reads.push(read);
+                    let mut mirrors = copy.replica.mirrors(turn.cluster.now).into_iter();
+                    let mirror =
+                        mirrors.find(|mirror| mirror.node == reader && !mirror.in_sync && mirror.lag.is_none());
+                    let close = turn.cluster.settings.replica.mirror_timeout / 2;
+                    let mirror = mirror.map(|mirror| CatchUp { node: reader, is_close: mirror.behind < close });
+                    turn.effects.reads.push(ReadRequest { mirror, ..read });
                 }
             }
             Action::ProposeIsr { from, isr, trailing } => {

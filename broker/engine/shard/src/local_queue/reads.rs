@@ -82,7 +82,7 @@ impl Reads {
     ) -> ReadRequest {
         self.next += 1;
         self.waiting.insert(self.next, Asked { queue, life, reader, first });
-        ReadRequest { request: self.next, queue, first, max_bytes }
+        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None }
     }
 }
 

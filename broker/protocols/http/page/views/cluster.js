@@ -1,8 +1,8 @@
 // The cluster diagram and node table: zones, queue leaders per node, latency between nodes, and the
 // lag of remote sites.
 
-import { ask, get, or } from '../lib/api.js';
-import * as dialog from '../lib/dialog.js';
+import { get, or } from '../lib/api.js';
+import { balance, balanceSection } from '../lib/balance.js';
 import { h, s } from '../lib/dom.js';
 import { bytes, count, number, plural, span } from '../lib/format.js';
 import { look } from '../lib/health.js';
@@ -148,37 +148,11 @@ function others(view) {
   return [...lags].map(([name, lag]) => ({ name, lag }));
 }
 
-/** @param {any[]} moves */
-const rebalance = (moves) =>
-  dialog.ask({
-    title: 'Rebalance queue leaders?',
-    about: [
-      h(
-        'p',
-        null,
-        `${count(moves.length, 'queue')} will get a new leader. Each transfer waits until the new leader is in sync. Clients stay connected.`,
-      ),
-      table(
-        'Leader transfers',
-        [
-          { name: 'Queue', small: true, show: (row) => row.queue },
-          { name: 'From', small: true, show: (row) => row.from },
-          { name: 'To', small: true, show: (row) => row.to },
-        ],
-        moves.slice(0, 8),
-        '',
-      ),
-    ],
-    verb: 'Rebalance',
-    done: () => 'Rebalancing started',
-    act: () => ask('POST', 'queues/rebalance'),
-  });
-
 export default () => ({
   title: 'Nodes',
   every: 3,
   load: async () => {
-    const [{ view }, rows, moves, sites] = await Promise.all([
+    const [{ view }, rows, spread, sites] = await Promise.all([
       look(),
       may.watch()
         ? or(
@@ -189,29 +163,24 @@ export default () => ({
             [],
           )
         : [],
-      get('queues/rebalance'),
+      balance(),
       get('sites'),
     ]);
     const known = new Map(rows.map((/** @type {any} */ row) => [row.name, row]));
+    const loads = new Map(spread?.nodes.map((/** @type {any} */ row) => [row.name, row]));
     return {
-      nodes: view.nodes.map((/** @type {any} */ node) => ({ .../** @type {any} */ (known.get(node.name)), ...node })),
-      moves,
+      nodes: view.nodes.map((/** @type {any} */ node) => ({
+        .../** @type {any} */ (known.get(node.name)),
+        ...node,
+        load: loads.get(node.name),
+      })),
+      spread,
       sites,
     };
   },
-  show: (/** @type {any} */ { nodes, moves, sites }) => [
+  show: (/** @type {any} */ { nodes, spread, sites }) => [
     h('div', { class: 'card' }, picture(nodes, others(sites))),
-    h(
-      'div',
-      { class: 'acts' },
-      may.administrate() &&
-        h('button', { disabled: !moves.length, onclick: () => rebalance(moves) }, 'Rebalance leaders…'),
-      h(
-        'span',
-        { class: 'none', role: 'status' },
-        moves.length ? `Rebalancing would move ${count(moves.length, 'queue leader')}.` : 'Queue leaders are balanced.',
-      ),
-    ),
+    spread && balanceSection(spread),
     table(
       'Nodes',
       [
@@ -229,6 +198,12 @@ export default () => ({
           number: true,
           small: true,
           show: (row) => number(row.leads),
+        },
+        {
+          name: 'Replicas',
+          hint: 'Number of queues with a replica on this node',
+          number: true,
+          show: (row) => number(row.load?.replicas),
         },
         { name: 'Connections', number: true, show: (row) => number(row.sockets_used) },
         { name: 'Memory', number: true, show: (row) => memory(row.mem_used, row.mem_limit) },

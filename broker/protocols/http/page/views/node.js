@@ -1,6 +1,7 @@
-// One node: resource usage, draining and its progress, and removal of a lost node.
+// One node: resource usage, draining and decommissioning with their progress, and removal of a lost node.
 
 import { ask, get, or, path } from '../lib/api.js';
+import { balance, decommission, decommissioning } from '../lib/balance.js';
 import { chart, level, rates } from '../lib/chart.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
@@ -19,15 +20,20 @@ export default function node(name) {
     title: name,
     every: 5,
     load: async () => {
-      const [all, one, progress] = await Promise.all([
+      const [all, one, progress, spread] = await Promise.all([
         cluster(),
         may.watch() ? or(get(path`nodes/${name}`, samples('node_stats')), {}) : {},
         get(drain),
+        balance(),
       ]);
       view.every = progress.moving + progress.waiting ? 1 : 5;
-      return { one: { ...one, ...all.nodes.find((/** @type {any} */ node) => node.name === name) }, progress };
+      return {
+        one: { ...one, ...all.nodes.find((/** @type {any} */ node) => node.name === name) },
+        progress,
+        leaving: spread?.decommissions.find((/** @type {any} */ row) => row.node === name),
+      };
     },
-    show: (/** @type {any} */ { one, progress }) => {
+    show: (/** @type {any} */ { one, progress, leaving }) => {
       const forget = () =>
         dialog.destroy({
           title: `Remove ${name} from the cluster?`,
@@ -68,7 +74,9 @@ export default function node(name) {
           one.raft === 'leader' ? ' · catalog leader' : '',
         ),
         one.alarms.length > 0 && h('p', { class: 'card bad' }, one.alarms.join('; ')),
-        may.administrate() &&
+        leaving && decommissioning(leaving),
+        !leaving &&
+          may.administrate() &&
           h(
             'div',
             { class: 'acts' },
@@ -83,9 +91,11 @@ export default function node(name) {
                     'Undrain',
                   )
                 : h('button', { onclick: start }, 'Drain…')),
+            one.alive && h('button', { class: 'risky', onclick: () => decommission(name) }, 'Decommission…'),
             !one.alive && h('button', { class: 'risky', onclick: forget }, 'Remove from cluster…'),
           ),
-        progress.drained &&
+        !leaving &&
+          progress.drained &&
           h(
             'section',
             { class: `verdict ${left || progress.stuck.length ? 'warn' : 'well'}`, role: 'status' },

@@ -62,7 +62,7 @@ pub(crate) async fn drain(
     set(&api, &user, name, true).await
 }
 
-/// Lets the node lead queues again.
+/// Lets the node lead queues again, and cancels its decommissioning.
 pub(crate) async fn undrain(
     user: User,
     Shared(api): Shared<Api>,
@@ -89,7 +89,7 @@ impl Among {
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
             let (queue, vhost) = place(&catalog, step.queue)?;
             let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
-            Some((step, MoveRow { queue, vhost, from, to }))
+            Some((step, MoveRow { queue, vhost, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
         });
         let moves = moves.filter(|(_, row)| user.sees(&catalog, &row.vhost));
         moves.filter(|(_, row)| self.vhost.as_ref().is_none_or(|vhost| *vhost == row.vhost)).collect()

@@ -3,6 +3,7 @@
 pub(crate) mod about;
 pub(crate) mod actions;
 pub(crate) mod backup;
+pub(crate) mod balance;
 pub(crate) mod bindings;
 pub(crate) mod clients;
 pub(crate) mod cluster_checks;

@@ -6,7 +6,8 @@ use crate::auth::access::{
 };
 use crate::auth::sessions;
 use crate::handlers::{
-    about, backup, connectivity, definitions, degraded, drills, leaders, nodes, overview, parameters, spans, timeline,
+    about, backup, balance, connectivity, definitions, degraded, drills, leaders, nodes, overview, parameters, spans,
+    timeline,
 };
 use crate::listing::LIST;
 use crate::routes::operations::Operations;
@@ -66,7 +67,35 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/nodes/{name}/memory/relative", MONITORING, "A node's memory use in percent", nodes::relative_memory)
         .get("/api/nodes/{name}/drain", OBSERVE, "The progress of a drain", leaders::view)
         .put("/api/nodes/{name}/drain", ADMINISTRATOR, "Moves all leaders off a node", leaders::drain)
-        .delete("/api/nodes/{name}/drain", ADMINISTRATOR, "Lets a drained node lead queues again", leaders::undrain)
+        .delete(
+            "/api/nodes/{name}/drain",
+            ADMINISTRATOR,
+            "Undrains a node, and cancels its decommissioning",
+            leaders::undrain,
+        )
+        .get(
+            "/api/balance",
+            MONITORING,
+            "The load of each node, the imbalance, and the progress of moves",
+            balance::show,
+        )
+        .get(
+            "/api/balance/plan",
+            MONITORING,
+            "The moves of replicas and leaders that a rebalance would make",
+            balance::dry_run,
+        )
+        .query(&[balance::PLAN])
+        .post("/api/balance/rebalance", ADMINISTRATOR, "Rebalances replicas and leaders", balance::rebalance)
+        .body(balance::REBALANCE)
+        .delete("/api/balance/rebalance", ADMINISTRATOR, "Cancels the running rebalance", balance::cancel)
+        .post(
+            "/api/balance/decommission",
+            ADMINISTRATOR,
+            "Moves everything off nodes and removes them",
+            balance::decommission,
+        )
+        .body(balance::DECOMMISSION)
         .get("/api/unwell", OBSERVE, "Queues and links that are degraded or down", degraded::show)
         .get("/api/drills", MONITORING, "Lists the drills of a test cluster", drills::list)
         .get("/api/drills/{drill}", MONITORING, "The progress and result of a drill, by its id", drills::one)

@@ -1,6 +1,7 @@
 //! `/metrics`: the node's metrics, collected for each request, with Warren's names and, in
 //! `rabbitmq.rs`, with RabbitMQ's.
 
+mod balance;
 mod discards;
 mod groups;
 mod rabbitmq;
@@ -52,6 +53,7 @@ impl Metrics {
         if is_aggregated {
             let own = registry.sub_registry_with_prefix("warren");
             node(own, self);
+            balance::register(own, &*self.cluster).await;
             queues(own, self, &statuses, &led);
             discards::register(own, self, &led);
             groups::register(own, self, &led);

@@ -1,0 +1,33 @@
+//! The options for moving replicas between nodes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::units::{Period, Size};
+
+/// `[balancing]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct BalancingConfig {
+    /// Whether a rebalance starts automatically after a node has joined.
+    pub automatic: bool,
+    /// How long no node must have joined, left or restarted before it starts.
+    pub delay: Period,
+    /// It starts only if a node differs from the mean by more than this many percent.
+    pub threshold: u32,
+    /// How long a node may be down before its replicas are rebuilt elsewhere; 0 = never.
+    pub rebuild_after: Period,
+    /// Bytes per second that this node sends to new replicas, unless a command sets a limit; 0 = unlimited.
+    pub bandwidth: Size,
+}
+
+impl Default for BalancingConfig {
+    fn default() -> Self {
+        Self {
+            automatic: false,
+            delay: Period::secs(60),
+            threshold: 20,
+            rebuild_after: Period::secs(30 * 60),
+            bandwidth: Size::bytes(0),
+        }
+    }
+}

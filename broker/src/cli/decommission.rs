@@ -1,0 +1,97 @@
+//! `warren node decommission`: moves everything off running nodes and removes them.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use warren_config::{Period, Size};
+use warren_http_client::model::{BalanceView, DecommissionRequest, DecommissionRow, DrainView};
+use warren_replication::plural;
+
+use super::client::{Client, ClientError, encode};
+use super::{CliError, output};
+
+/// How often the progress is checked, and how often it is printed.
+const POLL: Duration = Duration::from_millis(200);
+const REPORT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Args {
+    /// The names of the nodes. Name all of them at once, so that no replica moves twice.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Limit the bytes per second that each node sends to new replicas, such as 20MiB.
+    #[arg(long, value_name = "SIZE")]
+    bandwidth: Option<Size>,
+    /// Time to wait for the removal. It continues after the command has exited.
+    #[arg(long, default_value = "10m", value_name = "TIME")]
+    timeout: Period,
+    /// Cancel the decommissioning and undrain the nodes. Replicas that have moved stay where they are.
+    #[arg(long, conflicts_with = "bandwidth")]
+    cancel: bool,
+}
+
+pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
+    if args.cancel {
+        for name in &args.names {
+            client.delete::<DrainView>(&format!("/api/nodes/{}/drain", encode(name)), &[])?;
+            output::say(&format!("{name} stays in the cluster; run `warren queues rebalance` to move queues back"))?;
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    let request = DecommissionRequest { nodes: args.names.clone(), bandwidth: args.bandwidth.map(Size::get) };
+    client.post::<()>("/api/balance/decommission", &request)?;
+    let (deadline, mut reported) = (Instant::now() + args.timeout.get(), None);
+    let mut is_emptied = false;
+    loop {
+        let view: BalanceView = match client.get("/api/balance", &[]) {
+            Err(ClientError::Unreachable { .. }) if is_emptied => {
+                output::say("the node that answered has stopped; run `warren status` against another node")?;
+                return Ok(ExitCode::SUCCESS);
+            }
+            view => view?,
+        };
+        let rows: Vec<&DecommissionRow> =
+            view.decommissions.iter().filter(|row| args.names.contains(&row.node)).collect();
+        if rows.is_empty() {
+            return conclude(&view, &args.names);
+        }
+        is_emptied = rows.iter().all(|row| row.remaining == 0);
+        let is_late = Instant::now() >= deadline;
+        if is_late || reported.is_none_or(|at: Instant| at.elapsed() >= REPORT) {
+            rows.iter().try_for_each(|row| output::say(&progress(row)))?;
+            reported = Some(Instant::now());
+        }
+        if is_late {
+            output::say("the decommissioning continues; run the command again to follow it")?;
+            return Ok(ExitCode::FAILURE);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn conclude(view: &BalanceView, names: &[String]) -> Result<ExitCode, CliError> {
+    let mut code = ExitCode::SUCCESS;
+    for name in names {
+        if view.nodes.iter().any(|node| node.name == *name) {
+            output::say(&format!("the decommissioning of {name} was cancelled"))?;
+            code = ExitCode::FAILURE;
+        } else {
+            output::say(&format!("{name} is removed from the cluster"))?;
+        }
+    }
+    Ok(code)
+}
+
+/// Describes the progress of a decommissioning.
+pub(super) fn progress(row: &DecommissionRow) -> String {
+    let DecommissionRow { node, replicas, remaining, transient, blocked } = row;
+    let mut text =
+        format!("decommissioning {node}: {remaining} of {} left", plural(replicas.max(remaining), "replica"));
+    if *transient > 0 {
+        text.push_str(&format!("; {} will be deleted with it", plural(transient, "transient queue")));
+    }
+    if let Some(reason) = blocked {
+        text.push_str(&format!("; blocked: {reason}"));
+    }
+    text
+}

@@ -1,0 +1,220 @@
+//! The part of the controller that moves replicas. Like the rest, it runs on every node and acts only on the
+//! Raft leader. It has its own task, so that planning never delays an election.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use tokio::time::{Instant, timeout};
+use warren_catalog::Command;
+use warren_catalog::balance::{Balance, Conditions, Planner, Round, Scope, Weights, next_steps};
+use warren_replication::types::{NodeId, Process};
+
+use crate::clock;
+use crate::core::Core;
+use crate::raft_leader::Denied;
+
+/// The pause between two passes, while queues are moving and otherwise.
+const BUSY: Duration = Duration::from_millis(50);
+const IDLE: Duration = Duration::from_millis(250);
+/// How long a change of the catalog or of Raft's membership may take. The next pass tries again.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What this node has observed of the others. Followers keep it too, so that the timers survive a change
+/// of the controller.
+struct Observations {
+    live: BTreeSet<Process>,
+    /// Since when `live` has not changed.
+    stable_since: Instant,
+    down_since: BTreeMap<NodeId, Instant>,
+}
+
+impl Observations {
+    fn update(&mut self, core: &Core) -> Conditions {
+        let mut conditions = conditions(core);
+        if conditions.live != self.live {
+            self.live.clone_from(&conditions.live);
+            self.stable_since = Instant::now();
+        }
+        let since = |node| (node, self.down_since.get(&node).copied().unwrap_or_else(Instant::now));
+        let state = core.catalog.state();
+        let down = state.nodes().filter(|node| !self.live.contains(&node.process)).map(|node| since(node.id()));
+        self.down_since = down.collect();
+        if self.down_since.len() * 2 >= state.nodes().len() && *core.lease.borrow() < clock::now() {
+            // This node may be the one that is cut off, so it cannot tell how long the others have been down.
+            self.down_since.values_mut().for_each(|since| *since = Instant::now());
+        }
+        conditions.down = self.down_since.iter().map(|(node, since)| (*node, millis(since.elapsed()))).collect();
+        conditions.rebuild_after = core.config.balancing.rebuild_after.map(millis);
+        conditions
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Which nodes are alive, and which have a memory or disk alarm.
+pub(crate) fn conditions(core: &Core) -> Conditions {
+    let roster = core.gossip().map(|gossip| gossip.roster().borrow().clone()).unwrap_or_default();
+    let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
+    let is_short = |alarm: &String| alarm == crate::MEMORY_ALARM || alarm == crate::DISK_ALARM;
+    let alarmed =
+        live.iter().filter(|process| roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_short)));
+    Conditions { alarmed: alarmed.map(|process| process.node).collect(), live, ..Conditions::default() }
+}
+
+/// The weights of the queues that the live nodes lead.
+pub(crate) async fn weights(core: &Core) -> Weights {
+    match core.gossip() {
+        Some(gossip) => gossip.weights(&core.liveness.live_list()).await,
+        None => Weights::default(),
+    }
+}
+
+/// Runs for as long as membership runs.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut seen = Observations { live: BTreeSet::new(), stable_since: Instant::now(), down_since: BTreeMap::new() };
+    loop {
+        let conditions = seen.update(&core);
+        // A node that has just started may not have heard the others yet.
+        let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
+        let mut pause = IDLE;
+        if is_informed && !core.is_stopping() && core.catalog.state().moves_replicas() {
+            if let Err(error) = act(&core, &conditions, seen.stable_since.elapsed()).await {
+                tracing::debug!(%error, "cannot advance the moves of replicas yet");
+            }
+            if core.catalog.state().balancing().active().len() > 0 {
+                pause = BUSY;
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn act(core: &Core, conditions: &Conditions, stable_for: Duration) -> Result<(), Denied> {
+    let mut commands = next_steps(&core.catalog.state(), conditions);
+    commands.extend(next_round(core, conditions).await.map(Command::Balance));
+    commands.extend(automatic_start(core, conditions, stable_for).await.map(Command::Balance));
+    commands.extend(next_dismissal(core).map(Command::Balance));
+    if !commands.is_empty() {
+        log(core, &commands);
+        in_time(core.commit(commands)).await?;
+    }
+    in_time(remove_dismissed(core)).await
+}
+
+async fn in_time<T>(write: impl Future<Output = Result<T, Denied>>) -> Result<T, Denied> {
+    timeout(WRITE_TIMEOUT, write).await.unwrap_or_else(|_| Err(Denied::Unavailable("timed out".to_owned())))
+}
+
+fn log(core: &Core, commands: &[Command]) {
+    let state = core.catalog.state();
+    let name = |node: NodeId| state.node(node).map(|node| node.name.as_str());
+    for command in commands {
+        match command {
+            Command::Balance(Balance::SetLost { process, lost: true }) => {
+                tracing::warn!(node = name(process.node), "node stays down; rebuilding its replicas on other nodes");
+            }
+            Command::Balance(Balance::Start { .. }) => tracing::info!("nodes have joined; starting a rebalance"),
+            Command::Balance(Balance::Dismiss(node)) => {
+                tracing::info!(node = name(*node), "decommissioned node has no replicas left; stopping it");
+            }
+            _ => {}
+        }
+    }
+}
+
+async fn plan(core: &Core, conditions: &Conditions, weights: &Weights, scope: Scope<'_>) -> Option<Round> {
+    let planner = Planner::new(&core.catalog.state(), conditions, weights, scope);
+    tokio::task::spawn_blocking(move || planner.plan().into()).await.ok()
+}
+
+/// Plans again when the moves of a rebalance have ended.
+async fn next_round(core: &Core, conditions: &Conditions) -> Option<Balance> {
+    let rebalance = core.catalog.state().balancing().awaits_round().filter(|_| !conditions.expects_restart())?.clone();
+    let scope = Scope {
+        vhost: rebalance.vhost.as_deref(),
+        automatic: rebalance.automatic,
+        counts_only: true,
+        leaders_only: false,
+    };
+    let round = plan(core, conditions, &weights(core).await, scope).await?;
+    Some(Balance::Continue { after: (rebalance.number, rebalance.rounds), round })
+}
+
+/// Rebalances after nodes have joined, once the cluster is stable and only if it is clearly uneven. The
+/// rebalance then continues until the cluster is even, so a small change does not start another.
+async fn automatic_start(core: &Core, conditions: &Conditions, stable_for: Duration) -> Option<Balance> {
+    let automatic = core.config.balancing.automatic.filter(|automatic| stable_for >= automatic.delay)?;
+    {
+        let state = core.catalog.state();
+        let balancing = state.balancing();
+        let is_quiet = balancing.running().is_none()
+            && balancing.decommissions().is_empty()
+            && conditions.down.keys().all(|node| balancing.lost().contains(node));
+        if !balancing.has_new_nodes() || !is_quiet {
+            return None;
+        }
+    }
+    let weights = weights(core).await;
+    let imbalance = {
+        let state = core.catalog.state();
+        state.imbalance(&state.loads(&weights), &conditions.live)
+    };
+    if imbalance.max() <= automatic.threshold {
+        return Some(Balance::AcceptBalance);
+    }
+    let round = plan(core, conditions, &weights, Scope { automatic: true, ..Scope::default() }).await?;
+    Some(Balance::Start { vhost: None, bandwidth: None, automatic: true, time: clock::wall(), round })
+}
+
+/// Picks an evacuated node that can stop without endangering the catalog's majority. The controller takes
+/// its vote away first. It cannot take its own, so its node is the last to stop.
+fn next_dismissal(core: &Core) -> Option<Balance> {
+    let voters: BTreeSet<NodeId> =
+        core.raft()?.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
+    let others_up =
+        voters.iter().filter(|voter| **voter != core.node() && core.liveness.live_process(**voter).is_some());
+    let can_lose_me = others_up.count() * 2 > voters.len();
+    let state = core.catalog.state();
+    let leaving = || state.balancing().decommissions().keys().copied();
+    if leaving().any(|node| state.balancing().is_dismissed(node)) {
+        return None;
+    }
+    let node = leaving()
+        .filter(|node| state.is_evacuated(*node))
+        .min_by_key(|node| (*node == core.node(), voters.contains(node)))?;
+    let is_safe = if node == core.node() { can_lose_me } else { !voters.contains(&node) };
+    is_safe.then_some(Balance::Dismiss(node))
+}
+
+/// Removes a dismissed node once it has stopped: from the catalog, then from Raft. If a controller failed
+/// between the two, this completes the removal.
+async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
+    let Some((raft, gossip)) = core.raft().zip(core.gossip()) else { return Ok(()) };
+    let (membership, roster) =
+        (raft.server_metrics().borrow().membership_config.clone(), gossip.roster().borrow().clone());
+    let is_gone = |node: &NodeId| !roster.keys().any(|process| process.node == *node);
+    let (stopped, orphan) = {
+        let state = core.catalog.state();
+        let stopped = state.nodes().find(|node| state.balancing().is_dismissed(node.id()) && is_gone(&node.id()));
+        let is_forgotten =
+            |node: &NodeId| state.node(*node).is_none() && state.retired().any(|disk| disk.node == *node);
+        let orphan = membership.nodes().map(|(id, _)| NodeId(*id)).find(|node| is_forgotten(node) && is_gone(node));
+        (stopped.map(|node| (node.id(), node.name.clone())), orphan)
+    };
+    if let Some((node, name)) = stopped {
+        if core.expel(node, false).await?.iter().all(Result::is_ok) {
+            tracing::info!(node = name, "removed a decommissioned node from the cluster");
+        }
+    } else if let (Some(node), Ok(_one_at_a_time)) = (orphan, core.belonging.try_lock()) {
+        let change = match membership.voter_ids().any(|voter| voter == node.0) {
+            true => ChangeMembers::RemoveVoters([node.0].into()),
+            false => ChangeMembers::RemoveNodes([node.0].into()),
+        };
+        raft.change_membership(change, false).await?;
+    }
+    Ok(())
+}

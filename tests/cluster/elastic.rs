@@ -1,0 +1,101 @@
+//! Replicas move to nodes that join, and off nodes that leave or stay down.
+
+use serde_json::Value;
+use warren_tests::processes::{Cluster, Node, eventually, warren};
+
+const QUEUES: u64 = 8;
+const MESSAGES: u64 = 3_200;
+
+/// Declares the queues and leaves 400 KiB of messages in each.
+fn fill(cluster: &Cluster) {
+    let (uri, queues, messages) = (cluster.amqp(Node(1)), QUEUES.to_string(), MESSAGES.to_string());
+    let load =
+        ["--publishers", &queues, "--queues", &queues, "--messages", &messages, "--size", "1024", "--window", "50"];
+    let output = warren(&[&["bench", "--uri", &uri, "--consumers", "0", "--keep"][..], &load].concat());
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn run(cluster: &Cluster, node: Node, command: &str) -> (bool, String) {
+    let output = cluster.ask(node, &command.split(' ').collect::<Vec<_>>());
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn expect(cluster: &Cluster, node: Node, command: &str, succeeds: bool, text: &str) {
+    let (succeeded, output) = run(cluster, node, command);
+    assert!(succeeded == succeeds && output.contains(text), "{command}: {output}");
+}
+
+fn add_fourth_node(cluster: &Cluster, options: &[&str]) {
+    cluster.up(&[&["--nodes", "4", "--amqp-port", "0", "--http-port", "0"], options].concat());
+    (1..=4).for_each(|node| drop(cluster.await_alive(Node(node), 4)));
+}
+
+/// Waits until no move is active, the nodes have these numbers of replicas, and every queue is in sync on
+/// three nodes with all its messages.
+fn await_replicas(cluster: &Cluster, node: Node, expected: &[u64]) -> Value {
+    eventually(&format!("{expected:?} replicas"), || {
+        let (view, queues) = (cluster.json(node, "/api/balance")?, cluster.json(node, "/api/queues")?);
+        let replicas = view["nodes"].as_array().unwrap().iter().map(|node| node["replicas"].as_u64().unwrap());
+        let is_whole =
+            |queue: &&Value| queue["in_sync"].as_array().unwrap().len() == 3 && queue["ready"] == MESSAGES / QUEUES;
+        let is_settled = replicas.eq(expected.iter().copied())
+            && view["moves"] == Value::Array(Vec::new())
+            && view["rebalance"]["state"] != "running"
+            && queues.as_array().unwrap().iter().filter(is_whole).count() as u64 == QUEUES;
+        if is_settled { Ok(view) } else { Err(format!("{view} {queues}")) }
+    })
+}
+
+fn controller(cluster: &Cluster) -> Node {
+    cluster.named(cluster.await_alive(Node(4), 4)["raft_leader"].as_str().unwrap())
+}
+
+#[test]
+fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
+    let mut cluster = Cluster::start(3);
+    fill(&cluster);
+    expect(&cluster, Node(1), "node decommission node-3", false, "needs 3 replicas, but only 2 remaining nodes");
+    add_fourth_node(&cluster, &[]);
+    expect(&cluster, Node(1), "status", true, "imbalance: replicas 100%, leaders 100%");
+    expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and 2 leaders to move");
+
+    // At this bandwidth, each node completes one read at most.
+    expect(&cluster, Node(4), "queues rebalance --bandwidth 10 --timeout 2s", false, "the rebalance continues");
+    let killed = controller(&cluster);
+    cluster.kill(killed);
+    cluster.restart(killed);
+    expect(&cluster, Node(4), "status", true, "rebalancing: moved");
+    expect(&cluster, Node(4), "queues rebalance --cancel", true, "cancelled");
+
+    expect(&cluster, Node(4), "queues rebalance --bandwidth 200KiB --timeout 0s", false, "the rebalance continues");
+    let killed = controller(&cluster);
+    cluster.kill(killed);
+    cluster.restart(killed);
+    let view = await_replicas(&cluster, Node(4), &[6; 4]);
+    assert_eq!(view["rebalance"]["state"], "completed");
+    assert!(view["nodes"].as_array().unwrap().iter().all(|node| node["leaders"] == 2), "{view}");
+    assert!(cluster.text(Node(4), "/metrics").unwrap().contains("warren_cluster_imbalance{measure=\"replicas\"} 0"));
+
+    let leaving = controller(&cluster);
+    let mut staying = (1..=4).map(Node).filter(|node| *node != leaving);
+    let asked = staying.next().unwrap();
+    expect(&cluster, asked, &format!("node decommission node-{} --timeout 1m", leaving.0), true, "is removed");
+    await_replicas(&cluster, asked, &[8; 3]);
+    // All three vote, so the catalog survives the loss of one.
+    cluster.kill(staying.next().unwrap());
+    eventually("writable", || {
+        Some(run(&cluster, asked, "vhost add more")).filter(|(ok, _)| *ok).ok_or_else(String::new)
+    });
+}
+
+#[test]
+fn replicas_move_to_a_new_node_and_off_a_dead_one_automatically() {
+    let options = ["balancing.automatic=true", "balancing.delay=1s", "balancing.rebuild-after=3s"];
+    let options: Vec<&str> = options.into_iter().flat_map(|option| ["--set", option]).collect();
+    let cluster = Cluster::start_with(3, &options);
+    fill(&cluster);
+    add_fourth_node(&cluster, &options);
+    assert_eq!(await_replicas(&cluster, Node(1), &[6; 4])["rebalance"]["automatic"], true);
+    cluster.kill(Node(2));
+    assert_eq!(await_replicas(&cluster, Node(1), &[8, 0, 8, 8])["lost"][0], "node-2");
+}
