@@ -12,12 +12,11 @@ CARGO := deploy/cargo.sh
 # Another package selection would change features, and so recompile the shared dependencies.
 WORKSPACE := --locked --workspace
 DEBUG := $(CARGO_TARGET_DIR)/debug
-# Compilers yield to the tests that run beside them.
-COMPILE := nice -n 19 $(CARGO)
 
-# The suites of `make test`, longest first. Most of them wait more than they compute.
-SUITES := rust pika-queues pika-failover pika-links packages page authorization conformance-recorded \
-	spring clients drill manual delivery fuzz lint docs
+# The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
+SUITES := rust doctests lint docs spring pika-queues pika-failover page pika-links packages authorization delivery \
+	drill conformance-recorded manual clients fuzz
+RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
 DATA ?= data/cluster
@@ -59,12 +58,13 @@ test: format ## Run everything that CI runs (JOBS=4 suites at a time)
 		deploy/prerequisites.sh $$what; \
 	done
 	@tests/pika/python.sh >/dev/null
-	@$(MAKE) --no-print-directory build
-	@CARGO_INCREMENTAL=0 tests/suites.sh $(JOBS) $(SUITES)
+	@python3 -m unittest discover --start-directory tests/suites
+	@CARGO_INCREMENTAL=0 $(RUN_SUITES) $(SUITES)
 	@echo "test result: ok. everything that make test runs has passed"
 
 .PHONY: soak
 soak: ## Run the long versions of the simulations, mutation tests, fuzzers, Spring tests and delivery drills
+	WARREN_SEEDS=10000 $(CARGO) test $(WORKSPACE) --lib -- sim::
 	$(MAKE) simulate SEEDS=20000
 	WARREN_RULE=all $(CARGO) test $(WORKSPACE) --test sim -- proof::
 	$(MAKE) fuzz TIME=5m
@@ -77,7 +77,7 @@ format: ## Check code formatting
 
 .PHONY: lint
 lint: prerequisites ## Run clippy and ruff; warnings are errors
-	$(COMPILE) clippy $(WORKSPACE) --all-targets -- --deny warnings
+	$(CARGO) clippy $(WORKSPACE) --all-targets -- --deny warnings
 	@deploy/prerequisites.sh python
 	"$$(tests/pika/python.sh)" -m ruff check
 
@@ -86,10 +86,19 @@ check: format lint links ## Run the pre-commit checks: formatting, lints, links 
 	$(CARGO) test $(WORKSPACE) --lib --bins
 
 .PHONY: rust
-rust: build ## Run the Rust tests: unit tests, simulations and clusters of processes
+rust: prerequisites ## Run the Rust tests: unit tests, doctests, simulations and clusters of processes
+	@deploy/prerequisites.sh python
 	@deploy/prerequisites.sh rust
-	$(COMPILE) test $(WORKSPACE) --no-run
-	WARREN="$(WARREN)" $(CARGO) test $(WORKSPACE) --no-fail-fast
+	@$(RUN_SUITES) rust doctests
+
+# The runner of the suites reads the paths of the binaries from these messages.
+.PHONY: test-binaries
+test-binaries: prerequisites
+	$(CARGO) test $(WORKSPACE) --no-run --message-format json-render-diagnostics
+
+.PHONY: doctests
+doctests: prerequisites ## Run the examples in the API documentation
+	RUSTDOC="$(CURDIR)/tests/suites/rustdoc.sh" $(CARGO) test $(WORKSPACE) --doc --no-fail-fast
 
 .PHONY: fuzz
 fuzz: ## Fuzz the parsers of client input (TIME=10s per target)
@@ -120,7 +129,7 @@ system: build ## Run only the tests against clusters of processes
 
 .PHONY: docs
 docs: prerequisites ## Build the API documentation; warnings are errors
-	RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" $(COMPILE) doc $(WORKSPACE) --no-deps --document-private-items
+	RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" $(CARGO) doc $(WORKSPACE) --no-deps --document-private-items
 
 .PHONY: links
 links: ## Check the links, anchors, paths and Make targets in the documentation
@@ -182,7 +191,7 @@ packages: build ## Install, upgrade and remove the Debian package on bare Debian
 
 .PHONY: test-programs
 test-programs: prerequisites
-	$(COMPILE) build $(WORKSPACE) --bin warren-delivery-drill --example shop
+	$(CARGO) build $(WORKSPACE) --bin warren-delivery-drill --example shop
 
 .PHONY: spring
 spring: build test-programs ## Test the Spring starter and Spring AMQP with Spring Boot 3 and 4

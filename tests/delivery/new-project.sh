@@ -27,7 +27,7 @@ cp "$checkout/Cargo.lock" .
 cargo add --quiet --git "file://$kept/warren" warren-client --features sqlite
 cargo add --quiet tokio --features full
 awk '/^```/ { if (inside) exit; inside = /^```rust/; next } inside' "$page" | sed "s/\[5672, 5673, 5674\]/[$ports]/" >src/main.rs
-CARGO_TARGET_DIR=$kept/target cargo build --quiet
+CARGO_TARGET_DIR=$kept/target nice cargo build --quiet
 if grep -q rocksdb Cargo.lock; then
     echo "the library for applications needs RocksDB" >&2
     exit 1
