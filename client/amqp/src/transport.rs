@@ -173,3 +173,45 @@ impl ServerCertVerifier for AnyName {
         self.algorithms.supported_schemes()
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+    use tokio_rustls::rustls::ServerConfig;
+    use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_option_skips_only_its_own_check() {
+        let directory = tempfile::tempdir().unwrap();
+        let [own, foreign] = ["own", "foreign"].map(|name| {
+            let certified = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+            std::fs::write(directory.path().join(name), certified.cert.pem()).unwrap();
+            (certified, directory.path().join(name))
+        });
+        let key = PrivatePkcs8KeyDer::from(own.0.signing_key.serialize_der());
+        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let config = builder.with_single_cert(vec![own.0.cert.der().clone()], key.into()).unwrap();
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (trusted, option, is_accepted) in [
+            (&own.1, "server_name_indication=own", true),
+            (&own.1, "server_name_indication=other", false),
+            (&own.1, "server_name_indication=disable", true),
+            (&foreign.1, "server_name_indication=own", false),
+            (&foreign.1, "server_name_indication=disable", false),
+            (&foreign.1, "verify=verify_none", true),
+        ] {
+            let uri = format!("amqps://{}?cacertfile={}&{option}", listener.local_addr().unwrap(), trusted.display());
+            let server = async { acceptor.accept(listener.accept().await?.0).await?.write_u8(7).await };
+            let client = async { Transport::connect(&uri.parse().unwrap()).await?.read_u8().await };
+            let (_, read) = tokio::join!(server, client);
+            assert_eq!(read.as_ref().ok(), is_accepted.then_some(&7), "{uri}: {read:?}");
+        }
+    }
+}
