@@ -19,6 +19,9 @@ use world::{Rules, Tally, World};
 
 pub(crate) const QUEUE: QueueId = QueueId(7);
 
+/// The default number of seeds for each plan that allows loss. `make soak` runs more.
+const LOSSY_SEEDS: u64 = 200;
+
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
@@ -52,7 +55,7 @@ fn what_went_wrong_once_does_not_again() {
 /// is reported correctly.
 #[test]
 fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
-    let (seeds, sum) = simulate(Rules::Async, 1_000);
+    let (seeds, sum) = simulate(Rules::Async, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 4 && sum.lost > seeds / 4 && sum.aside > seeds / 4;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
@@ -61,7 +64,7 @@ fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
 /// §6.3: any replica may lead if no live one has everything.
 #[test]
 fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
-    let (seeds, sum) = simulate(Rules::LastResort, 1_000);
+    let (seeds, sum) = simulate(Rules::LastResort, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 10 && sum.lost > 0 && sum.aside > 0;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
@@ -71,7 +74,7 @@ fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
 /// recovers. Messages that were committed on disk are never lost.
 #[test]
 fn a_memory_plan_loses_nothing_while_one_process_lives() {
-    let (seeds, sum) = simulate(Rules::Memory, 1_000);
+    let (seeds, sum) = simulate(Rules::Memory, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     assert!(seeds == 0 || (sum.unclean > seeds / 10 && sum.lost > 0), "hardly anything was lost: {sum:?}");
 }
