@@ -7,7 +7,7 @@ set -euo pipefail
 warren=$(realpath "$1")
 cd "$(dirname "$0")/.."
 
-"$warren" drill kill-leader freeze-leader rolling-restart slow-mirror full-disk clock-jump --before 1s
+"$warren" drill kill-leader kill-partitioned freeze-leader rolling-restart slow-mirror full-disk clock-jump --before 1s
 "$warren" drill kill-leader --before 1s --policy deploy/primary-backup.toml
 "$warren" drill fall-behind --before 1s --policy deploy/async.toml
 "$warren" drill kill-leader --before 1s --witness --policy deploy/witness.toml

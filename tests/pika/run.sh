@@ -21,6 +21,7 @@ queues)
     run -m unittest conformance
     run -m unittest current guards hostile queues resuming secured standby tenants
     run streams.py --messages "$messages"
+    run -m unittest partitions
     run scheduled.py
     run kept.py
     ;;

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_catalog::controller::{View, decide};
 use warren_catalog::{
-    Addresses, Arguments, Change, Command, DeclareQueue, Outcome, Owner, Queue, Refusal, State, Takeover, VERSION,
+    Addresses, Arguments, Change, Command, DeclareQueue, Outcome, Owner, PartitionCommand, Queue, Refusal, State,
+    Takeover, VERSION,
 };
 use warren_policy::{
-    ApplyTo, Clients, FailBack, Group, Leaders, Limits, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas,
-    Synchronization,
+    ApplyTo, Clients, Distribution, FailBack, Group, Leaders, Limits, MinInSync, Mirror, Mode, Policy, PrimaryBackup,
+    Replicas, Synchronization,
 };
+use warren_queue::partition::Partition;
 use warren_queue::{Kind, Rules};
 use warren_replication::types::{Assignment, Damage, Durability, Lag, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, QueueInfo};
@@ -96,7 +98,38 @@ pub(crate) fn command(queue: QueueId, request: CatalogRequest, process: Process,
         CatalogRequest::DeleteUnused(from) => {
             Command::DeleteQueue { queue, compared: Some((from.epoch, from.version)) }
         }
+        CatalogRequest::AddPartitions(count) => {
+            Command::Partitions(PartitionCommand::Add { vhost: VHOST.to_owned(), name: queue_name(queue), count, live })
+        }
+        CatalogRequest::PartitionClear(count) => Command::Partitions(PartitionCommand::Clear { queue, count }),
     }
+}
+
+/// A policy for all queues.
+fn policy(mode: Option<Mode>) -> Policy {
+    Policy {
+        name: "all".to_owned(),
+        vhost: VHOST.to_owned(),
+        pattern: String::new(),
+        priority: 0,
+        apply_to: ApplyTo::All,
+        mode,
+        limits: Limits::default(),
+        link: None,
+        operator: false,
+        alternate_exchange: None,
+        max_age: None,
+        consumer_timeout: None,
+        delayed_retry: Default::default(),
+        keeps_dead_letters: false,
+        distribution: Default::default(),
+        trace: false,
+        prepared: None,
+    }
+}
+
+fn queue_name(queue: QueueId) -> String {
+    format!("queue-{queue}")
 }
 
 /// A node's configured name.
@@ -151,7 +184,14 @@ impl Catalog {
     fn info(&self, queue: QueueId) -> Option<QueueInfo> {
         let Queue { assignment, handover, witnesses, .. } = self.state.queue(queue)?;
         let (assignment, handover, witnesses) = (Arc::clone(assignment), *handover, witnesses.clone());
-        let rules = self.rules.get(&queue).cloned().unwrap_or_default();
+        let mut rules = self.rules.get(&queue.base()).cloned().unwrap_or_default();
+        let (partitions, index) = (self.state.partitioning(queue), queue.partition());
+        let wanted = self.state.requested_partitions(queue).ok().flatten().filter(|_| index == 0);
+        let partition =
+            Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) };
+        if partition != rules.partition {
+            rules = Arc::new(Rules { partition, hold_groups: partitions.holds_groups(index), ..(*rules).clone() });
+        }
         Some(QueueInfo { queue, assignment, handover, witnesses, auto_delete: self.auto_delete, rules })
     }
 
@@ -218,7 +258,7 @@ impl Catalog {
     pub(crate) fn declare(&mut self, queue: QueueId, by: Process, live: Vec<Process>) -> Result<Outcome, Refusal> {
         self.commit(&Command::DeclareQueue(DeclareQueue {
             vhost: VHOST.to_owned(),
-            name: format!("queue-{queue}"),
+            name: queue_name(queue),
             server_named: false,
             durable: true,
             exclusive: false,
@@ -291,26 +331,19 @@ impl Catalog {
         if self.lossy && !self.memory {
             loosen(&mut mode, names, rng);
         }
-        let policy = Policy {
-            name: "all".to_owned(),
-            vhost: VHOST.to_owned(),
-            pattern: String::new(),
-            priority: 0,
-            apply_to: ApplyTo::All,
-            mode: Some(mode),
-            limits: Limits::default(),
-            link: None,
-            operator: false,
-            alternate_exchange: None,
-            max_age: None,
-            consumer_timeout: None,
-            delayed_retry: Default::default(),
-            keeps_dead_letters: false,
-            distribution: Default::default(),
-            trace: false,
-            prepared: None,
-        };
-        self.applying(vec![policy])
+        self.applying(vec![policy(Some(mode))])
+    }
+
+    /// The policy that asks for this many partitions of every queue.
+    pub(crate) fn partitioning(&self, count: u32) -> Command {
+        let distribution = Distribution { partitions: Some(count), ..Distribution::default() };
+        self.applying(vec![Policy { distribution, ..policy(None) }])
+    }
+
+    /// Whether the queue has this many partitions, and every message is in the partition of its group.
+    pub(crate) fn is_resized(&self, queue: QueueId, count: u32) -> bool {
+        let partitions = self.state.partitioning(queue);
+        u32::from(partitions.count()) == count && !(0..partitions.count()).any(|index| partitions.is_clearing(index))
     }
 
     pub(crate) fn applying(&self, policies: Vec<Policy>) -> Command {

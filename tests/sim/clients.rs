@@ -202,17 +202,12 @@ impl Client {
                     } else {
                         consumer.number = Some((number, false));
                         let spec = ConsumerSpec {
-                            key: key(number),
                             tag: bytes::Bytes::new(),
                             prefetch: consumer.prefetch,
                             no_ack: consumer.no_ack,
-                            exclusive: false,
+
                             priority: rng.below(2) as i32,
-                            reading: None,
-                            site: None,
-                            standing: Default::default(),
-                            share: None,
-                            flow: None,
+                            ..ConsumerSpec::new(key(number))
                         };
                         wants.push((queue, Local::Consume { spec, cancel_on_failover: consumer.cancel_on_failover }));
                     }

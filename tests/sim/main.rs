@@ -1,7 +1,8 @@
 //! Simulates a cluster in one thread, determined by a seed: the real shards, catalog and
 //! controller, under all faults in §7 of docs/REPLICATION.md, while policies change, nodes join
 //! and leaders are moved by plan. An oracle that sees all nodes at once checks the promises of §2
-//! throughout. `differential` compares a disturbed cluster with an undisturbed one.
+//! throughout. `differential` compares a disturbed cluster with an undisturbed one, and `partitions` raises
+//! the number of a queue's partitions under faults.
 //!
 //! `WARREN_SEEDS=n` runs that many seeds, `WARREN_MINUTES=n` runs seeds for that long (both start
 //! at `WARREN_FROM=n`), `WARREN_SEED=n` runs only that seed, and `WARREN_TRACE=1` prints every
@@ -11,10 +12,12 @@
 
 mod catalog;
 mod clients;
+mod cluster;
 mod differential;
 mod disk;
 mod net;
 mod oracle;
+mod partitions;
 mod proof;
 mod rng;
 mod rules;

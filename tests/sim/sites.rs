@@ -98,17 +98,10 @@ impl Link {
             let number = session.connection * 1_000_000 + self.next_number;
             self.number = Some((number, false));
             let spec = ConsumerSpec {
-                key: key(number),
-                tag: Bytes::new(),
                 prefetch: self.prefetch,
-                no_ack: false,
-                exclusive: false,
-                priority: 0,
-                reading: None,
+
                 site: Some(Bytes::from_static(self.site.as_bytes())),
-                standing: Default::default(),
-                share: None,
-                flow: None,
+                ..ConsumerSpec::new(key(number))
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
         }

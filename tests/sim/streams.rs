@@ -58,17 +58,11 @@ impl Reader {
             let number = key(0).connection * 1_000_000 + self.numbers;
             self.number = Some((number, false));
             let spec = ConsumerSpec {
-                key: key(number),
                 tag: bytes::Bytes::new(),
                 prefetch: self.prefetch,
-                no_ack: false,
-                exclusive: false,
-                priority: 0,
+
                 reading: Some(Reading { from: self.from, unacked: 0, filter: None }),
-                site: None,
-                standing: Default::default(),
-                share: None,
-                flow: None,
+                ..ConsumerSpec::new(key(number))
             };
             wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
             return wants;

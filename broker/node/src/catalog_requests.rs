@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use tracing::debug;
 use warren_broker::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
-use warren_catalog::Command;
+use warren_catalog::{Command, PartitionCommand};
 use warren_membership::Membership;
 use warren_replication::types::{Epoch, Process, QueueId};
 use warren_shard::step::CatalogRequest;
@@ -77,7 +77,9 @@ fn epoch(request: &CatalogRequest) -> Epoch {
         }
         CatalogRequest::Offer { to, .. } => to.epoch,
         CatalogRequest::Witness { epoch, .. } => *epoch,
-        CatalogRequest::Damaged(_) => Epoch::default(),
+        CatalogRequest::Damaged(_) | CatalogRequest::AddPartitions(_) | CatalogRequest::PartitionClear(_) => {
+            Epoch::default()
+        }
     }
 }
 
@@ -100,7 +102,11 @@ impl Proposals {
     fn propose(&self) {
         loop {
             let Some((subject, request)) = self.wanted.lock().next() else { return };
-            let (this, command) = (self.clone(), self.command(subject.0, request));
+            let Some(command) = self.command(subject.0, request) else {
+                self.wanted.lock().answered(subject);
+                continue;
+            };
+            let this = self.clone();
             self.runtime.spawn(async move {
                 if let Err(error) = propose(&this.membership, &this.events, events::BROKER, command).await {
                     debug!(queue = %subject.0, %error, "the catalog rejected a queue's request");
@@ -115,8 +121,9 @@ impl Proposals {
         self.membership.live().borrow().iter().copied().collect()
     }
 
-    fn command(&self, queue: QueueId, request: CatalogRequest) -> Command {
-        match request {
+    /// The command for a request; `None` if this node's catalog shows that it would be refused.
+    fn command(&self, queue: QueueId, request: CatalogRequest) -> Option<Command> {
+        Some(match request {
             CatalogRequest::Isr { from, isr, trailing } => {
                 Command::ChangeIsr { queue, epoch: from.epoch, version: from.version, isr, trailing }
             }
@@ -142,9 +149,18 @@ impl Proposals {
                 Command::KeepLeading { queue, epoch: from.epoch, version: from.version }
             }
             CatalogRequest::DeleteUnused(from) => {
-                Command::DeleteQueue { queue, compared: Some((from.epoch, from.version)) }
+                let catalog = self.membership.state();
+                (catalog.queue(queue)?.assignment.version == from.version)
+                    .then(|| Command::DeleteQueue { queue, compared: Some(catalog.position(queue)) })?
             }
-        }
+            CatalogRequest::AddPartitions(count) => {
+                let (live, catalog) = (self.live(), self.membership.state());
+                let known = catalog.queue(queue).filter(|_| catalog.wanted_partitions(queue) == Ok(Some(count)))?;
+                let (vhost, name) = (known.vhost.clone(), known.name.clone());
+                Command::Partitions(PartitionCommand::Add { vhost, name, count, live })
+            }
+            CatalogRequest::PartitionClear(count) => Command::Partitions(PartitionCommand::Clear { queue, count }),
+        })
     }
 }
 

@@ -14,8 +14,8 @@ use warren_broker::events::Events;
 use warren_broker::peer::{LinkEvents, LinkHandle};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
-use warren_broker::{sites, standby};
-use warren_catalog::{Change, State};
+use warren_broker::sites;
+use warren_catalog::{Change, State, standby};
 use warren_membership::{Membership, Observer};
 use warren_peer::direct::DirectMessage;
 use warren_queue::Rules;
@@ -73,7 +73,7 @@ impl CatalogEvents {
             handover: record.handover,
             witnesses: record.witnesses.clone(),
             auto_delete: record.auto_delete,
-            rules: self.shared(super::rules::rules(state, record)),
+            rules: self.shared(super::rules::rules(state, queue, record)),
         }));
     }
 
@@ -110,8 +110,8 @@ impl Observer for CatalogEvents {
         self.limit_moves(state);
         self.events.update_subscriptions(state);
         self.users.send_replace(());
-        // A queue id that the catalog has not assigned yet is unknown, not deleted (§5.6).
-        let gone = |queue: &QueueId| *queue < state.next_queue() && state.queue(*queue).is_none();
+        // A queue or partition that the catalog has not created yet is unknown, not deleted (§5.6).
+        let gone = |queue: &QueueId| queue.base() < state.next_queue() && state.queue(queue.base()).is_none();
         let deleted: Vec<QueueId> = self.known.lock().iter().copied().filter(gone).collect();
         deleted.into_iter().for_each(|queue| self.deleted(queue));
         for node in state.nodes() {

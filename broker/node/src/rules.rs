@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_broker::standby;
-use warren_catalog::{Arguments, Queue, State, Value, history, streams};
+use warren_catalog::{Arguments, Queue, State, Value, history, standby, streams};
 use warren_policy::{DelayedRetry, Limits, measure};
+use warren_queue::partition::Partition;
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Retry, Rules};
+use warren_replication::types::QueueId;
 
 /// By default, how many values de-duplication remembers.
 const VALUES: u32 = 1_000_000;
@@ -19,7 +20,7 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
-pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
+pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), ..Rules::default() };
     if queue.is_history() {
         let history_length = Some(history::length(&queue.arguments));
@@ -41,11 +42,21 @@ pub(super) fn rules(state: &State, queue: &Queue) -> Arc<Rules> {
         once: once.collect(),
         format_3: common.format_3,
         standby: common.standby,
-        groups: state.policies().message_groups(queue).filter(|_| state.distributes_messages()),
+        groups: state.message_groups(id),
+        hold_groups: state.partitioning(id).holds_groups(id.partition()),
+        partition: partition(state, id),
+        // Every use of the queue reaches partition 0, which deletes all partitions.
+        expires: rules.expires.filter(|_| id.partition() == 0),
         traced: state.policies().traces(queue),
         retry: retry(&state.policies().delayed_retry(queue)),
         ..rules
     })
+}
+
+fn partition(state: &State, id: QueueId) -> Partition {
+    let (partitions, index) = (state.partitioning(id), id.partition());
+    let wanted = (index == 0).then(|| state.requested_partitions(id).ok()).flatten().flatten();
+    Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) }
 }
 
 fn retry(said: &DelayedRetry) -> Option<Retry> {
@@ -104,6 +115,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         once: Vec::new(),
         groups: None,
         hold_groups: false,
+        partition: Partition::default(),
         traced: false,
         standby: false,
         retry: None,

@@ -166,7 +166,7 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
         "in/s",
         "out/s",
     ];
-    output::table(header, queues.iter().map(row))?;
+    output::table(header, queues.iter().flat_map(lines))?;
     // A reason that several queues share is shown once.
     let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for queue in queues.iter().filter(|queue| !queue.why.is_empty()) {
@@ -239,7 +239,7 @@ fn lagging(client: &Client, queue: &Named) -> Result<Vec<String>, CliError> {
     let query = [("vhost", queue.vhost.as_str()), ("name", queue.queue.as_str())];
     let rows: Vec<QueueRow> = client.get("/api/queues", &query)?;
     let Some(row) = rows.into_iter().next() else { return Ok(Vec::new()) };
-    Ok(row.lagging.into_iter().map(|(node, mirror)| format!("{node}: {}", mirror.why)).collect())
+    Ok(row.parts().flat_map(|part| &part.lagging).map(|(node, mirror)| format!("{node}: {}", mirror.why)).collect())
 }
 
 fn sync(client: &Client, queue: &Named, wait: Option<Duration>) -> Result<ExitCode, CliError> {
@@ -261,6 +261,20 @@ fn sync(client: &Client, queue: &Named, wait: Option<Duration>) -> Result<ExitCo
         }
         std::thread::sleep(GLANCE);
     }
+}
+
+/// The queue's line, followed by one for each partition.
+fn lines(queue: &QueueRow) -> Vec<[String; 12]> {
+    let mut lines = vec![row(queue)];
+    if !queue.partitions.is_empty() {
+        lines[0][2..5].fill("-".to_owned());
+    }
+    for partition in &queue.partitions {
+        let mut line = row(&partition.row);
+        (line[0], line[1], line[8]) = (String::new(), format!("  partition {}", partition.partition), String::new());
+        lines.push(line);
+    }
+    lines
 }
 
 fn row(queue: &QueueRow) -> [String; 12] {

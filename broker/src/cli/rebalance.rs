@@ -104,7 +104,7 @@ fn show(moves: &[MoveRow], if_none: &str) -> Result<(), CliError> {
         let to = if step.to == step.from { "-".to_owned() } else { step.to.clone() };
         [
             step.vhost.clone(),
-            step.queue.clone(),
+            step.partition.map_or_else(|| step.queue.clone(), |number| format!("{}, partition {number}", step.queue)),
             step.from.clone(),
             to,
             output::names(&step.add),
@@ -170,7 +170,8 @@ fn move_leaders(client: &Client, vhost: Option<&str>, dry_run: bool, deadline: I
         let elsewhere = |step: &&MoveRow| {
             let row = rows.iter().find(|row| row.name == step.queue && row.vhost == step.vhost);
             // A queue that was deleted meanwhile needs no waiting.
-            row.is_some_and(|row| row.leader.as_ref() != Some(&step.to))
+            let part = row.and_then(|row| row.parts().nth(step.partition.unwrap_or(0).into()));
+            part.is_some_and(|part| part.leader.as_ref() != Some(&step.to))
         };
         let left = moves.iter().filter(elsewhere).count();
         if left == 0 || Instant::now() >= deadline {

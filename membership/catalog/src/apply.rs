@@ -22,8 +22,8 @@ impl State {
             }
             Command::DeclareQueue(declare) => self.declare_queue(declare, changes),
             Command::DeleteQueue { queue, compared } => {
-                if let Some(compared) = compared.filter(|_| self.queues.contains_key(queue)) {
-                    self.compared(*queue, compared)?;
+                if self.queues.contains_key(queue) && compared.is_some_and(|at| at != self.position(*queue)) {
+                    return Err(Refusal::Stale(format!("queue {queue} has changed since its deletion was decided")));
                 }
                 self.remove_queue(*queue, changes);
                 Ok(Outcome::Done)
@@ -87,6 +87,7 @@ impl State {
             Command::Acknowledge { queue, up_to } => self.acknowledge(*queue, *up_to, changes),
             Command::Witness { queue, process, epoch, next } => self.witness(*queue, process, *epoch, *next, changes),
             Command::Balance(command) => self.balance(command, changes),
+            Command::Partitions(command) => self.change_partitions(command, changes),
         }
     }
 

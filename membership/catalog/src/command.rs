@@ -461,6 +461,8 @@ pub enum Command {
     },
     /// Moves replicas between nodes. Exists since version 8.
     Balance(Balance),
+    /// Changes the partitions of a queue (§6.12). Since version 8.
+    Partitions(crate::PartitionCommand),
 }
 
 /// The outcome of a command that was accepted.

@@ -52,7 +52,11 @@ impl State {
             Some(exchange) => vhost.exchanges.get(exchange).and_then(|exchange| exchange.waiting_room),
             None => vhost.queues.get(&queue.name).copied(),
         };
-        hold(named == Some(id), || "its vhost has it under its name".to_owned())?;
+        hold(named == Some(id.base()), || "its vhost has it under its name".to_owned())?;
+        let count = self.partitioning(id).count();
+        let is_complete =
+            id.partition() < count && (id != id.base() || self.partitions(id).count() == usize::from(count));
+        hold(is_complete, || "its partitions are numbered without gaps".to_owned())?;
         let leads_here = |source: &String| {
             let bindings = vhost.exchanges.get(source).into_iter().flat_map(|exchange| &exchange.bindings);
             bindings.clone().any(|binding| binding.destination == Destination::Queue(id))

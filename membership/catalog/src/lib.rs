@@ -9,6 +9,7 @@
 //!   de-duplicating exchanges; `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
+//! - `partitions.rs`: partitioned queues (§6.12); `standby.rs`: whether this site is a standby
 //! - `sharing.rs`: one copy in memory of what queues have alike
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)
@@ -48,6 +49,7 @@ pub mod kinds;
 pub mod limits;
 pub mod nodes;
 pub mod parameters;
+pub mod partitions;
 pub mod pattern;
 pub mod placement;
 pub mod policies;
@@ -61,6 +63,7 @@ mod retries;
 mod sharing;
 mod shortlist;
 pub mod snapshot;
+pub mod standby;
 pub mod streams;
 mod synchronization;
 pub mod topology;
@@ -78,6 +81,7 @@ pub use kinds::{ExchangeKind, HashOn};
 pub use limits::{UserLimits, VhostLimits};
 pub use nodes::{Addresses, Node, VOTES_ONLY};
 pub use parameters::{ParameterKey, Parameters};
+pub use partitions::{PartitionCommand, Partitions};
 pub use pattern::{Pattern, PatternError};
 pub use queues::Queue;
 pub use reconfigure::next_reconfiguration;
@@ -110,6 +114,9 @@ pub struct State {
     unclean: u64,
     parameters: Parameters,
     index: queues::Index,
+    /// The queues with more than one partition, by base ID. Stored after the rest, like the version.
+    #[serde(skip)]
+    partitioned: BTreeMap<QueueId, Partitions>,
     /// The version that all nodes support. Stored after the rest, see `version.rs`.
     #[serde(skip)]
     version: u32,

@@ -57,7 +57,7 @@ impl State {
     pub fn check_room(&self, vhost: &str, queue: &str) -> Result<(), Refusal> {
         let known = self.vhost(vhost)?;
         match known.limits.max_queues {
-            Some(limit) if known.queues.len() as u64 >= limit => {
+            Some(limit) if self.queue_count(vhost) >= limit => {
                 Err(Refusal::QueueLimit { vhost: vhost.to_owned(), queue: queue.to_owned(), limit })
             }
             _ => Ok(()),

@@ -247,7 +247,8 @@ impl State {
         self.balancing.forget(node);
         self.retired.insert(process.member());
         self.drop_process(&process, changes);
-        for id in last {
+        let (lost_partitions, lost): (Vec<_>, Vec<_>) = last.iter().partition(|id| self.partitioning(**id).count() > 1);
+        for id in lost {
             self.remove_queue(id, changes);
         }
         self.regroup(changes);
@@ -265,6 +266,7 @@ impl State {
                 self.elect_one(id, &electable, &BTreeSet::new(), false, changes);
             }
         }
+        lost_partitions.into_iter().for_each(|id| self.restart_lost_partition(id, changes));
         changes.push(Change::NodeForgotten(node));
         Ok(Outcome::Done)
     }

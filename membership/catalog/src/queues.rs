@@ -284,6 +284,7 @@ impl State {
             }
             if self.distributes_messages() {
                 crate::distribution::check(declare, &self.policies)?;
+                self.first_partitions(declare)?;
             }
             return Ok(None);
         };
@@ -314,10 +315,12 @@ impl State {
         if let Some(queue) = self.check_declare_queue(declare)? {
             return Ok(Outcome::Queue { queue, created: false });
         }
-        let queue = self.make_queue(declare, None, changes)?;
+        let partitions = self.first_partitions(declare)?;
+        let queue = self.make_queue(self.next_queue(), declare, None, changes)?;
         if let Some(vhost) = self.vhosts.get_mut(&declare.vhost) {
             vhost.queues.insert(declare.name.clone(), queue);
         }
+        self.partition_new_queue(queue, partitions, &declare.live, changes);
         Ok(Outcome::Queue { queue, created: true })
     }
 
@@ -340,11 +343,12 @@ impl State {
             owner: declare.owner,
             live: declare.live.clone(),
         };
-        self.make_queue(&queue, Some(&declare.name), changes)
+        self.make_queue(self.next_queue(), &queue, Some(&declare.name), changes)
     }
 
-    fn make_queue(
+    pub(super) fn make_queue(
         &mut self,
+        id: QueueId,
         declare: &DeclareQueue,
         waiting_room_of: Option<&str>,
         changes: &mut Vec<Change>,
@@ -354,7 +358,6 @@ impl State {
             // queues.
             return Err(Refusal::Stale("the declaring node has been restarted or deleted".into()));
         }
-        let id = self.last_queue.next();
         let plan = self.first_plan(declare);
         let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
         let local = primary.unwrap_or(declare.owner.process.node);
@@ -404,7 +407,7 @@ impl State {
             bound_to: BTreeSet::new(),
             waiting_room_of: waiting_room_of.map(str::to_owned),
         };
-        self.last_queue = id;
+        self.last_queue = self.last_queue.max(id.base());
         self.index.insert(id, &queue);
         self.queues.insert(id, Box::new(queue));
         self.share(id);
@@ -453,8 +456,14 @@ impl State {
         }
     }
 
-    /// Deletes a queue and its bindings. Does nothing if it is gone.
+    /// Deletes a queue with all its partitions and bindings. Does nothing if it is gone.
     pub(super) fn remove_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) {
+        // Partition 0 goes first: shards take a queue without it for deleted.
+        let count = self.partitioned.remove(&id.base()).map_or(1, |partitions| partitions.count());
+        (0..count).for_each(|partition| self.remove_partition(id.with_partition(partition), changes));
+    }
+
+    fn remove_partition(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queues.remove(&id) else { return };
         self.index.remove(id, &queue);
         self.balancing.end_move(id, false);

@@ -1,7 +1,6 @@
 //! Queries: looking things up in the catalog, checking permissions, and listing.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use warren_replication::types::{Boot, Incarnation, Member, NodeId, Process, QueueId};
 
@@ -41,15 +40,9 @@ impl State {
         self.queues.iter().map(|(id, queue)| (*id, &**queue))
     }
 
-    /// The queues with a higher id than this, by id.
-    pub fn queues_above(&self, last: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
-        self.queues.range((Bound::Excluded(last), Bound::Unbounded)).map(|(id, queue)| (*id, &**queue))
-    }
-
     /// The other partitions of the same queue; none if the queue is not partitioned.
     pub(crate) fn siblings(&self, id: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
-        let all = (0..=u16::MAX).map(move |number| id.base().with_partition(number));
-        all.map_while(|other| Some((other, self.queue(other)?))).filter(move |(other, _)| *other != id)
+        self.partitions(id).filter(move |(other, _)| *other != id)
     }
 
     /// A queue by its name.

@@ -84,6 +84,9 @@ impl State {
             });
         }
         self.regroup(&mut changes);
+        // A partitioned queue is reported once, with its worst copy.
+        kept.sort_by(|a, b| (&a.vhost, &a.name, b.copy).cmp(&(&b.vhost, &b.name, a.copy)));
+        kept.dedup_by(|a, b| (&a.vhost, &a.name) == (&b.vhost, &b.name));
         kept.retain(|kept| self.queue_named(&kept.vhost, &kept.name).is_ok());
         kept
     }

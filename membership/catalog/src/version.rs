@@ -10,6 +10,7 @@ use warren_replication::types::{Epoch, Member, QueueId};
 use super::State;
 use super::balance::Balancing;
 use super::command::{Change, Outcome};
+use super::partitions::Partitions;
 use super::queues::Queue;
 use super::unclean::Takeover;
 
@@ -36,6 +37,7 @@ pub(crate) struct SinceOne {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SinceEight {
     balancing: Balancing,
+    partitioned: BTreeMap<QueueId, Partitions>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -151,13 +153,14 @@ impl State {
 
     /// The part that is stored last; `None` if it is empty, as it is before version 8.
     pub(crate) fn since_eight(&self) -> Option<SinceEight> {
-        Some(SinceEight { balancing: self.balancing.clone() }).filter(|part| *part != SinceEight::default())
+        Some(SinceEight { balancing: self.balancing.clone(), partitioned: self.partitioned.clone() })
+            .filter(|part| *part != SinceEight::default())
     }
 
     /// Adds the part that was stored last.
     #[must_use]
-    pub(crate) fn with_eight(self, SinceEight { balancing }: SinceEight) -> Self {
-        Self { balancing, ..self }
+    pub(crate) fn with_eight(self, SinceEight { balancing, partitioned }: SinceEight) -> Self {
+        Self { balancing, partitioned, ..self }
     }
 
     /// Adds the part that was stored after the rest of the state.

@@ -244,7 +244,10 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
 fn encode_to_entry(message: ToEntry) -> Kind {
     match message {
         ToEntry::Confirmed { session, confirms } => Kind::Confirmed(confirms_out(session, &confirms)),
-        ToEntry::Refused { session, ranges } => Kind::Refused(sequences_out(session, ranges.into_iter())),
+        ToEntry::Refused { session, ranges, partitions } => Kind::Refused(wire::Sequences {
+            further_partitions: partitions.saturating_sub(1).into(),
+            ..sequences_out(session, ranges.into_iter())
+        }),
         ToEntry::Again { session, from } => Kind::Again(wire::Again { session: Some(session_out(session)), from }),
         ToEntry::Deliver { deliveries, floor } => {
             Kind::Deliver(wire::Deliveries { floor: floor.0, ..deliveries_out(&deliveries) })
@@ -288,8 +291,9 @@ fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
     Ok(match kind {
         Kind::Confirmed(sequences) => confirms_in(sequences)?,
         Kind::Refused(sequences) => {
+            let partitions = u16::try_from(sequences.further_partitions).unwrap_or(u16::MAX).saturating_add(1);
             let (session, ranges) = sequences_in(sequences)?;
-            ToEntry::Refused { session, ranges }
+            ToEntry::Refused { session, ranges, partitions }
         }
         Kind::Again(again) => ToEntry::Again { session: session_in(again.session)?, from: again.from },
         Kind::Deliver(deliveries) => {

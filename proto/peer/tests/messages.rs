@@ -255,7 +255,11 @@ fn to_entry() -> impl Strategy<Value = ToEntry> {
         (session(), confirms()).prop_map(|(session, confirms)| ToEntry::Confirmed { session, confirms }),
         (key(), any::<u32>()).prop_map(|(consumer, flow)| ToEntry::Drained { consumer, flow }),
         (any::<u64>(), named_answer()).prop_map(|(request, answer)| ToEntry::Named { request, answer }),
-        (session(), ranges()).prop_map(|(session, ranges)| ToEntry::Refused { session, ranges }),
+        (session(), ranges(), 1..=256_u16).prop_map(|(session, ranges, partitions)| ToEntry::Refused {
+            session,
+            ranges,
+            partitions
+        }),
         (session(), any::<u64>()).prop_map(|(session, from)| ToEntry::Again { session, from }),
         (deliveries(), any::<u64>())
             .prop_map(|(deliveries, floor)| ToEntry::Deliver { deliveries, floor: Offset(floor) }),
@@ -333,7 +337,7 @@ proptest! {
             Kind::Publish(wire::Publish { session: Some(session), table: table.clone(), payload, ..Default::default() }),
             Kind::Settled(table.clone()),
             Kind::Return(wire::Return { table: table.clone(), unused: true }),
-            Kind::Confirmed(wire::Sequences { session: Some(session), ranges: table.clone(), offsets: table.clone() }),
+            Kind::Confirmed(wire::Sequences { session: Some(session), ranges: table.clone(), offsets: table.clone(), further_partitions: 0 }),
             Kind::Claim(wire::Claim { node: 0, consumers: vec![], held: table }),
         ];
         let framed = kinds.into_iter().map(|kind| wire::QueueMessage { queue: 1, epoch: 1, kind: Some(kind) });

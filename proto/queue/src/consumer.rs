@@ -47,6 +47,26 @@ pub struct ConsumerSpec {
     pub flow: Option<Flow>,
 }
 
+impl ConsumerSpec {
+    /// A consumer that acknowledges its messages, without a tag, a limit or any other option.
+    #[must_use]
+    pub fn new(key: ConsumerKey) -> Self {
+        Self {
+            key,
+            tag: Bytes::new(),
+            prefetch: 0,
+            no_ack: false,
+            exclusive: false,
+            priority: 0,
+            reading: None,
+            site: None,
+            standing: Standing::default(),
+            share: None,
+            flow: None,
+        }
+    }
+}
+
 /// A consumer's credit. Leaders of releases before storage format 3 do not know it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {

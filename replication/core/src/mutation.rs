@@ -94,6 +94,12 @@ rules! {
         ForgetGroups "§4.11" "a new leader ignores the groups of inherited messages",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
     }
+    /// Those of partitioned queues.
+    PARTITIONS {
+        AcceptMisrouted "§6.12" "a partition accepts messages of groups that have moved",
+        NackMisrouted "§6.12" "an entry node passes on the refusal of a leader that knows more partitions",
+        ClearEarly "§6.12" "a partition reports that it is clear while it has messages of moved groups",
+    }
     /// Those of the shards that lose no message, so that only a comparison of two runs notices them.
     OBSERVABLE {
         ForgetNotes "§6.10" "a new leader ignores pauses, moves to the back and deferred dead letters",

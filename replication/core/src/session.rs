@@ -11,7 +11,7 @@ use warren_message::RemoteQueue;
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::ranges::{self, RangeSet};
-use crate::types::Session;
+use crate::types::{QueueId, Session};
 
 /// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps
 /// as long as older ones are still on their way.
@@ -101,7 +101,8 @@ impl SessionTable {
     /// Earlier queues of the same name at the same site. They were deleted there, so nothing more
     /// comes from them.
     pub fn outdated(&self, queue: &RemoteQueue) -> impl Iterator<Item = &RemoteQueue> {
-        let first = RemoteQueue { queue: 0, ..*queue };
+        // Partitions with other numbers are separate sources.
+        let first = RemoteQueue { queue: QueueId(0).with_partition(QueueId(queue.queue).partition()).0, ..*queue };
         self.origins.range(first..*queue).map(|(queue, _)| queue)
     }
 

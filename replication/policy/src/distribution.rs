@@ -44,6 +44,7 @@ impl Distribution {
     pub(super) fn check(&self, policy: &Meaning, apply_to: ApplyTo) -> Result<(), Fault> {
         let fault = |key, problem: &str| Err((key, problem.to_owned()));
         let has_groups = self.message_groups == Some(true);
+        let has_partitions = self.partitions.is_some_and(|count| count > 1);
         match self.listed().next() {
             Some((key, _)) if matches!(apply_to, ApplyTo::Exchanges | ApplyTo::Streams) => {
                 fault(key, "applies only to classic and quorum queues")
@@ -53,6 +54,12 @@ impl Distribution {
             }
             _ if has_groups && policy.prepared.is_some() => {
                 fault("message-groups", "cannot be combined with `prepared`: set it on the target queue")
+            }
+            _ if has_partitions && matches!(policy.link, Some(Link::Sites(_))) => {
+                fault("partitions", "cannot be combined with \"multi-active\": sites share whole queues")
+            }
+            _ if has_partitions && policy.prepared.is_some() => {
+                fault("partitions", "cannot be combined with `prepared`: set it on the target queue")
             }
             _ => Ok(()),
         }

@@ -9,6 +9,7 @@ use warren_replication::types::{Offset, Process, Session};
 use warren_shard::step::{Local, ToChannel};
 
 use super::program::{Content, Operation, VICTIM_CLIENT, Verdict};
+use crate::cluster::{Clients, QUEUE, Requests};
 
 /// An event that a client sees. Messages are identified by their routing key.
 #[derive(Debug, PartialEq, Eq)]
@@ -170,5 +171,11 @@ impl Client {
             other => panic!("no operation leads to {other:?}"),
         }
         requests
+    }
+}
+
+impl Clients for Vec<Client> {
+    fn hear(&mut self, process: Process, client: usize, event: ToChannel) -> Requests {
+        self[client].hear(process, event).into_iter().map(|request| (QUEUE, request)).collect()
     }
 }

@@ -8,7 +8,6 @@
 //! The seed variables of `main.rs` apply. A failing program is reduced to the steps that it needs.
 
 mod clients;
-mod cluster;
 mod play;
 mod program;
 

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use warren_queue::Reason;
 use warren_shard::step::{QueueStatus, Totals};
 
-use super::clients::Seen;
-use super::cluster::Cluster;
+use super::clients::{Client, Seen};
 use super::program::{Disturbance, NODE_OF, Operation, Program, STEP, VICTIM, VICTIM_CLIENT};
+use crate::cluster::QUEUE;
+
+type Cluster = crate::cluster::Cluster<Vec<Client>>;
 
 /// The time of the first operation, and of the observation within each step, in microseconds.
 const FIRST_STEP: u64 = 3_000_000;
@@ -52,7 +54,9 @@ impl From<QueueStatus> for Statistics {
 
 /// Returns one observation per step, up to the one in which the queue is deleted.
 pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
-    let mut cluster = Cluster::new(program, is_disturbed);
+    let clients = (0..NODE_OF.len()).map(Client::new).collect();
+    let mut cluster =
+        Cluster::new(program.seed, is_disturbed, program.queue.rules.clone(), program.queue.auto_delete, clients);
     let mut observations: Vec<Observation> = Vec::new();
     let mut counted = [0; 5];
     for (number, step) in program.steps.iter().enumerate() {
@@ -93,7 +97,7 @@ pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
 
 fn disturb(cluster: &mut Cluster, disturbance: Disturbance) {
     match disturbance {
-        Disturbance::Handover(node) => cluster.hand_over(node),
+        Disturbance::Handover(node) => cluster.hand_over(QUEUE, node),
         Disturbance::Crash(_) if cluster.clients[VICTIM_CLIENT].is_consuming() => {}
         Disturbance::Crash(millis) => cluster.crash(VICTIM, millis * 1_000),
         Disturbance::BreakLink(node) => cluster.break_link(node, (node + 1) % 3),
@@ -108,7 +112,7 @@ fn operate(cluster: &mut Cluster, step: usize, operation: &Operation, is_disturb
         Operation::Disconnect => {
             let process = cluster.process(VICTIM);
             let close = cluster.clients[VICTIM_CLIENT].close(process);
-            if is_disturbed { cluster.crash(VICTIM, 1_000_000) } else { cluster.request(VICTIM, close) }
+            if is_disturbed { cluster.crash(VICTIM, 1_000_000) } else { cluster.request(VICTIM, QUEUE, close) }
         }
         Operation::Publish { client, .. }
         | Operation::Consume { client, .. }
@@ -126,7 +130,7 @@ fn operate(cluster: &mut Cluster, step: usize, operation: &Operation, is_disturb
             }
             let process = cluster.process(node);
             if let Some(request) = cluster.clients[client].start(process, step, operation) {
-                cluster.request(node, request);
+                cluster.request(node, QUEUE, request);
             }
         }
     }

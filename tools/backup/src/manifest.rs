@@ -20,8 +20,13 @@ pub struct Manifest {
     pub scope: Scope,
     /// When it was made, in milliseconds since 1970.
     pub time: u64,
-    /// The queues, by virtual host and name.
+    /// The queues, by virtual host and name. A partitioned queue has an entry for each partition, in order.
     pub queues: Vec<SavedQueue>,
+}
+
+/// Groups the entries of a manifest by queue.
+pub(super) fn by_queue(entries: &[SavedQueue]) -> impl Iterator<Item = &[SavedQueue]> {
+    entries.chunk_by(|one, other| (&one.vhost, &one.name) == (&other.vhost, &other.name))
 }
 
 /// The scope of a backup: everything, a virtual host, or a queue.
@@ -61,7 +66,7 @@ impl std::fmt::Display for Scope {
     }
 }
 
-/// A queue.
+/// A queue, or one of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedQueue {
     /// Its virtual host.

@@ -14,7 +14,7 @@ use warren_replication::ranges::RangeSet;
 
 use super::BackupError;
 use super::definitions::{lacking, within};
-use super::manifest::{SavedFile, SavedQueue, Scope};
+use super::manifest::{SavedFile, SavedQueue, Scope, by_queue};
 use super::parts::sha256;
 use super::save::numbers;
 use super::storage::Source;
@@ -46,7 +46,7 @@ pub struct QueueOutcome {
     pub restored: u64,
     /// Messages that an earlier run had restored.
     pub known: u64,
-    /// The offset of the first message that was published after the backup.
+    /// The offset of the first message that was published after the backup; for partitions, their sum.
     pub next: u64,
     /// When the queue was backed up, in milliseconds since 1970.
     pub time: u64,
@@ -57,6 +57,18 @@ pub struct QueueOutcome {
 }
 
 impl QueueOutcome {
+    /// Adds the outcome of another partition.
+    fn plus(mut self, other: Self) -> Self {
+        self.messages += other.messages;
+        self.restored += other.restored;
+        self.known += other.known;
+        self.next += other.next;
+        self.time = self.time.min(other.time);
+        self.missing.extend(other.missing);
+        self.error = self.error.or(other.error);
+        self
+    }
+
     /// Describes missing messages and errors; `None` if the queue was restored completely.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
@@ -90,16 +102,18 @@ impl Restore<'_> {
     /// Restores the messages of these queues, `jobs` queues at a time.
     #[must_use]
     pub fn run(&self, queues: &[SavedQueue], jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<QueueOutcome> {
-        let (left, done) = (Mutex::new(queues.iter()), Mutex::new(Vec::with_capacity(queues.len())));
+        let (left, done) = (Mutex::new(by_queue(queues)), Mutex::new(Vec::with_capacity(queues.len())));
         // If a thread panics, the others continue and the scope propagates the panic.
         let next = || left.lock().ok()?.next();
         std::thread::scope(|scope| {
             for _ in 0..jobs.clamp(1, queues.len().max(1)) {
                 scope.spawn(|| {
-                    while let Some(queue) = next() {
-                        let outcome = self.queue(queue, progress);
+                    while let Some(partitions) = next() {
+                        // In order, because a group's earlier messages can be in a lower partition.
+                        let outcomes = partitions.iter().map(|partition| self.queue(partition, progress));
+                        let outcome = outcomes.reduce(QueueOutcome::plus);
                         if let Ok(mut done) = done.lock() {
-                            done.push(outcome);
+                            done.extend(outcome);
                         }
                     }
                 });

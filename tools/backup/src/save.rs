@@ -12,7 +12,7 @@ use warren_replication::plural;
 
 use super::BackupError;
 use super::definitions::within;
-use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope};
+use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope, by_queue};
 use super::parts::Part;
 use super::storage::Target;
 
@@ -144,8 +144,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
             }
         }
     }
-    queues.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-    summary.queues = queues.len();
+    queues.sort_by(|a, b| (&a.vhost, &a.name, a.id).cmp(&(&b.vhost, &b.name, b.id)));
+    summary.queues = by_queue(&queues).count();
     summary.messages = queues.iter().map(SavedQueue::messages).sum();
     [summary.written, summary.unchanged] = target.files;
     let (cluster, number, time) = (plan.cluster, plan.number, plan.time);

@@ -17,8 +17,8 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use warren_amqp::uri::Uri;
 use warren_load::{
-    Consumer, ConsumerOutcome, ConsumerPlan, Gap, LoadError, Publisher, PublisherOutcome, PublisherPlan, Shared,
-    Topology, outcome,
+    Consumer, ConsumerOutcome, ConsumerPlan, Gap, Groups, LoadError, Publisher, PublisherOutcome, PublisherPlan,
+    Shared, Topology, outcome,
 };
 use warren_local_cluster::Interrupts;
 
@@ -112,6 +112,7 @@ pub(super) struct Gaps {
 pub(super) struct Done {
     pub(super) published: Vec<PublisherOutcome>,
     pub(super) consumed: ConsumerOutcome,
+    pub(super) shared: Arc<Shared>,
 }
 
 impl Clients {
@@ -124,7 +125,10 @@ impl Clients {
         endpoints: &Endpoints,
         interrupts: &Interrupts,
     ) -> Self {
-        let shared = Arc::new(Shared::new(run));
+        // The publishers of `Step::Publish` have higher numbers, and their order is not checked.
+        let publishers = (EXTRA + load_plan.extra_queues) as usize;
+        let groups = load_plan.groups.map(|count| Groups::new(count.get().into(), publishers));
+        let shared = Arc::new(Shared::new(run).with_groups(groups));
         let per_queue = || (0..topology.queues).map(|_| Arc::default()).collect();
         let gaps = Gaps { confirms: per_queue(), affected_confirms: Arc::default(), deliveries: per_queue() };
         let [consumer, steady, affected] = endpoints.lists();
@@ -163,7 +167,8 @@ impl Clients {
                 no_ack: false,
                 timeout,
             };
-            consumes.push((plan, Arc::clone(deliveries)));
+            let consumers = if load_plan.groups.is_some() { 2 } else { 1 };
+            consumes.extend(std::iter::repeat_n((plan, Arc::clone(deliveries)), consumers));
         }
         let mut clients = Self {
             publishes: plan(EXTRA + load_plan.extra_queues, steady),
@@ -278,6 +283,6 @@ impl Clients {
         }
         let mut published = published.into_iter().collect::<Result<Vec<_>, LoadError>>()?;
         published.extend(self.bulk);
-        Ok(Done { published, consumed })
+        Ok(Done { published, consumed, shared: self.shared })
     }
 }

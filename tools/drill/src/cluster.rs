@@ -115,5 +115,6 @@ pub(super) fn find_queue(cluster: &impl Cluster, queue: &str) -> Option<QueueRow
 
 /// Whether all mirrors are in sync, or trail the leader by no more than `max-lag`.
 pub(super) fn is_in_sync(row: &QueueRow) -> bool {
-    row.mirrors.iter().all(|mirror| row.in_sync.contains(mirror) || row.trailing.contains_key(mirror))
+    let has_copy = |part: &QueueRow, mirror| part.in_sync.contains(mirror) || part.trailing.contains_key(mirror);
+    row.parts().all(|part| part.mirrors.iter().all(|mirror| has_copy(part, mirror)))
 }

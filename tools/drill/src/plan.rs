@@ -2,6 +2,7 @@
 //! is built into the program.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 use std::path::Path;
 use std::time::Duration;
 
@@ -71,6 +72,10 @@ pub struct Load {
     pub consume: Consume,
     /// Further queues, each with a publisher and a consumer. These publishers share one `rate`.
     pub extra_queues: u32,
+    /// The number of message groups. With groups, each queue has two consumers and order is checked per group.
+    pub groups: Option<NonZeroU16>,
+    /// The number of partitions of each queue. Roles refer to partition 0.
+    pub partitions: Option<NonZeroU16>,
 }
 
 impl Default for Load {
@@ -84,6 +89,8 @@ impl Default for Load {
             after: Period::millis(1000),
             consume: Consume::Always,
             extra_queues: 0,
+            groups: None,
+            partitions: None,
         }
     }
 }
@@ -195,6 +202,7 @@ const CATALOGUE: &[&str] = &[
     include_str!("../../../deploy/drills/kill-raft-leader.toml"),
     include_str!("../../../deploy/drills/kill-two.toml"),
     include_str!("../../../deploy/drills/kill-all.toml"),
+    include_str!("../../../deploy/drills/kill-partitioned.toml"),
     include_str!("../../../deploy/drills/fall-behind.toml"),
     include_str!("../../../deploy/drills/freeze-leader.toml"),
     include_str!("../../../deploy/drills/freeze-mirror.toml"),
@@ -250,6 +258,9 @@ impl Plan {
         let (mut nodes, mut has_shrunk) = (self.nodes, false);
         if !self.sizes().all(|size| (3..=MAX_NODES).contains(&size)) {
             return Err(format!("the cluster must have 3 to {MAX_NODES} nodes"));
+        }
+        if self.load.partitions.is_some() && self.load.groups.is_none() {
+            return Err("`partitions` requires `groups`, because only groups keep their order".to_owned());
         }
         if self.load.extra_queues > MAX_EXTRA_QUEUES {
             return Err(format!("`extra-queues` must be at most {MAX_EXTRA_QUEUES}"));

@@ -64,8 +64,10 @@ pub struct Report {
     pub duplicated_by_reconnect: u64,
     /// Duplicate deliveries after one of `takeovers` lost acknowledgements or confirms.
     pub duplicated_by_takeover: u64,
-    /// Messages delivered after a later one of the same publisher.
+    /// Messages delivered after a later one of the same publisher, and of the same group if there are groups.
     pub out_of_order: u64,
+    /// Messages delivered while another one of their group was unacknowledged.
+    pub overlapping: u64,
     /// Deliveries marked as redelivered.
     pub redelivered: u64,
     /// Connections lost by clients of nodes without faults.
@@ -104,7 +106,10 @@ impl Report {
         self.confirmed = published.iter().map(|publisher| publisher.confirmed.len()).sum();
         self.refused = published.iter().map(|publisher| publisher.refused).sum();
         self.delivered = deliveries.delivered();
-        self.out_of_order = deliveries.out_of_order();
+        (self.out_of_order, self.overlapping) = match &done.shared.groups {
+            Some(groups) => (groups.out_of_order(), groups.overlapping()),
+            None => (deliveries.out_of_order(), 0),
+        };
         self.redelivered = deliveries.redelivered;
         for publisher in published {
             let duplicated = deliveries.publisher(publisher.id).map_or(0, |seen| seen.duplicated);
@@ -152,6 +157,7 @@ impl Report {
         };
         none(self.duplicated, "message", "duplicated although no client lost its connection");
         none(self.out_of_order, "message", "delivered out of order");
+        none(self.overlapping, "message", "delivered while its group had an unacknowledged message");
         none(self.steady_connections_lost, "connection", "lost on unaffected nodes");
         let unanswered = |publisher: &PublisherOutcome| {
             publisher.attempted.saturating_sub(publisher.confirmed.len() + publisher.refused)
@@ -238,7 +244,7 @@ mod tests {
 
     fn evaluated(published: Vec<PublisherOutcome>, seen: &[(u32, u64)], change: impl FnOnce(&mut Report)) -> Report {
         let mut report = Report { steady: true, back_in_sync_ms: Some(80), ..Report::default() };
-        let done = Done { published, consumed: consumed(seen) };
+        let done = Done { published, consumed: consumed(seen), shared: warren_load::Shared::new(0).into() };
         report.count(&done, 100);
         change(&mut report);
         report.evaluate(&done.published, Duration::from_secs(9), Some(Duration::from_secs(1)));

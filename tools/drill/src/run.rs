@@ -15,7 +15,7 @@ use warren_replication::plural;
 use super::clients::{Clients, Endpoints, POLL_INTERVAL};
 use super::cluster::{find_queue, is_in_sync};
 use super::idle::{self, Idle};
-use super::plan::{Plan, Roles, Step, Who};
+use super::plan::{Load, Plan, Roles, Step, Who};
 use super::recorder::Recorder;
 use super::report::{Rates, Report, millis, uneven};
 use super::{Cluster, DrillError, Fault, FaultError, Journal};
@@ -79,11 +79,15 @@ impl Drill {
         journal: Option<Arc<Journal>>,
     ) -> Result<Report, DrillError> {
         let run: u32 = rand::random();
+        let mut arguments = vec![("x-expires".to_owned(), Value::I32(QUEUE_EXPIRY_MS))];
+        let Load { groups, partitions, .. } = self.plan.load;
+        arguments.extend(groups.map(|_| ("x-message-groups".to_owned(), Value::Bool(true))));
+        arguments.extend(partitions.map(|count| ("x-partitions".to_owned(), Value::I32(count.get().into()))));
         let topology = Topology {
             prefix: format!("{}-{run:08x}", self.queue_prefix),
             queues: 1 + self.plan.load.extra_queues as usize,
             durable: true,
-            arguments: vec![("x-expires".to_owned(), Value::I32(QUEUE_EXPIRY_MS))],
+            arguments,
         };
         let queue = topology.queue_of(0).to_string();
         let uri = self.until("a node that accepts clients", || serving_node(cluster))?;
@@ -334,7 +338,7 @@ impl<C: Cluster> Execution<'_, C> {
     }
 
     fn is_queue_in_sync(&mut self) -> bool {
-        self.poll_queue().is_some_and(|row| row.leader.is_some() && is_in_sync(&row))
+        self.poll_queue().is_some_and(|row| row.parts().all(|part| part.leader.is_some()) && is_in_sync(&row))
     }
 
     /// Whether the catalog can be changed. Without a majority, nodes keep reporting the last in-sync sets.

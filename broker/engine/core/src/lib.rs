@@ -9,7 +9,6 @@
 //!   `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
 //!   recognize each other; `vhosts.rs`: metadata of virtual hosts
-//! - `standby.rs`: whether this site is the active one or a standby
 //! - `authorization.rs`: the one place that decides who may do what; `owned.rs`: the owners of links
 //! - `operations`: what users do to exchanges, queues and bindings; `consumer_timeout.rs`: how long
 //!   they may hold a delivery; `history.rs`: what a new binding to a recent-history exchange gets
@@ -53,7 +52,6 @@ pub mod restart;
 pub mod routing;
 pub mod shard;
 pub mod sites;
-pub mod standby;
 mod throttle;
 pub mod traces;
 pub mod transfer;

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
 use warren_convert::amqp091;
 use warren_message::Message;
-use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading, Standing};
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, ToChannel};
@@ -41,8 +40,8 @@ pub struct LocalChannel {
 /// A message that was taken from a queue and is neither settled nor returned yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Got {
-    /// Its offset in the queue.
-    pub(crate) offset: Offset,
+    /// Its queue or partition, and its offset there.
+    pub(crate) place: (QueueId, Offset),
     /// The message in AMQP 0-9-1, with its hidden headers; see [`crate::delivery::prepare`].
     pub(crate) message: Message,
 }
@@ -159,9 +158,10 @@ impl LocalChannel {
         let mut got = Vec::new();
         for _ in numbers {
             let answer = self.next(|event| match event {
-                ToChannel::Got { found, .. } => Some(Ok(found
-                    .clone()
-                    .map(|(offset, _, message, _)| Got { offset, message: amqp091::converted(message) }))),
+                ToChannel::Got { queue, found, .. } => Some(Ok(found.clone().map(|(offset, _, message, _)| Got {
+                    place: (*queue, offset),
+                    message: amqp091::converted(message),
+                }))),
                 ToChannel::Gone { .. } => Some(Err(Gone)),
                 _ => None,
             });
@@ -184,17 +184,10 @@ impl LocalChannel {
         let Session { process, connection, channel, .. } = self.session;
         let key = ConsumerKey { process, connection, channel, number };
         let spec = ConsumerSpec {
-            key,
-            tag: Bytes::new(),
             prefetch: most,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
+
             reading: Some(Reading { from, unacked: 0, filter: None }),
-            site: None,
-            standing: Standing::default(),
-            share: None,
-            flow: None,
+            ..ConsumerSpec::new(key)
         };
         self.queues.insert(stream);
         self.broker.submit(vec![(stream, Local::Consume { spec, cancel_on_failover: false })]);
@@ -215,10 +208,10 @@ impl LocalChannel {
     pub(crate) async fn settle(
         &mut self,
         queue: QueueId,
-        offsets: Vec<Offset>,
+        places: Vec<(QueueId, Offset)>,
         reason: SettleReason,
     ) -> Result<(), Gone> {
-        self.broker.submit(vec![(queue, Local::Settle(offsets, reason))]);
+        self.submit_by_partition(places, |offsets| Local::Settle(offsets, reason));
         self.wait_for(queue).await
     }
 
@@ -226,9 +219,16 @@ impl LocalChannel {
     ///
     /// # Errors
     /// The queue was deleted, and the messages with it.
-    pub(crate) async fn give_back(&mut self, queue: QueueId, offsets: Vec<Offset>) -> Result<(), Gone> {
-        self.broker.submit(vec![(queue, Local::GiveBack(offsets))]);
+    pub(crate) async fn give_back(&mut self, queue: QueueId, places: Vec<(QueueId, Offset)>) -> Result<(), Gone> {
+        self.submit_by_partition(places, Local::GiveBack);
         self.wait_for(queue).await
+    }
+
+    fn submit_by_partition(&self, mut places: Vec<(QueueId, Offset)>, request: impl Fn(Vec<Offset>) -> Local) {
+        places.sort_by_key(|(partition, _)| *partition);
+        let runs = places.chunk_by(|(one, _), (other, _)| one == other);
+        self.broker
+            .submit(runs.map(|run| (run[0].0, request(run.iter().map(|(_, offset)| *offset).collect()))).collect());
     }
 
     /// Waits until the queue has processed everything that was sent to it before.

@@ -10,7 +10,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_catalog::{State, Verb};
 use warren_message::Message;
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, QueueId};
+use warren_replication::types::QueueId;
 
 use crate::alarm::{self, Blocked};
 use crate::first_death::{self, FirstDeath};
@@ -149,7 +149,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
     let mut done = Redriven::default();
     let began = Instant::now();
     done.more = channel.count(redrive.from).await?.min(redrive.most);
-    let mut staying: Vec<Offset> = Vec::new();
+    let mut staying = Vec::new();
     // The first message shows how large they are.
     let mut next = 1;
     while done.more > 0 && staying.len() < MOST_LEFT && began.elapsed() < redrive.patience {
@@ -167,33 +167,33 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
         done.more -= got.len() as u64;
         let bytes: usize = got.iter().map(|got| got.message.weight()).sum();
         next = (BYTES / (bytes / got.len()).max(1)).clamp(1, MESSAGES);
-        let (mut offsets, mut publishes) = (Vec::new(), Vec::new());
+        let (mut places, mut publishes) = (Vec::new(), Vec::new());
         {
             let catalog = broker.catalog();
             for got in &got {
                 match plan(&catalog, redrive, &got.message).map_err(|obstacle| obstacle.to_string()) {
                     Ok((queue, message)) => {
-                        offsets.push((got.offset, queue));
+                        places.push((got.place, queue));
                         publishes.push((vec![queue], message));
                     }
                     Err(why) => {
                         *done.left.entry(why).or_default() += 1;
-                        staying.push(got.offset);
+                        staying.push(got.place);
                     }
                 }
             }
         }
         let outcomes = channel.publish_each(publishes).await;
-        let mut arrived = Vec::with_capacity(offsets.len());
-        for ((offset, queue), outcome) in offsets.into_iter().zip(outcomes) {
+        let mut arrived = Vec::with_capacity(places.len());
+        for ((place, queue), outcome) in places.into_iter().zip(outcomes) {
             if outcome == Outcome::Kept {
-                arrived.push(offset);
+                arrived.push(place);
             } else {
                 let catalog = broker.catalog();
                 let name = catalog.queue(queue).map_or("", |queue| queue.name.as_str());
                 let why = format!("queue '{name}' rejected it: the queue is full, was deleted, or has no leader");
                 *done.left.entry(why).or_default() += 1;
-                staying.push(offset);
+                staying.push(place);
             }
         }
         done.moved += arrived.len() as u64;

@@ -14,6 +14,7 @@ mod credit;
 mod groups;
 mod lanes;
 mod line;
+pub mod partition;
 mod queue;
 mod ready;
 mod requeued;

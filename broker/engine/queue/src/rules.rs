@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::GroupKey;
+use warren_message::{BareFormat, GroupKey, Message};
 
+use crate::partition::Partition;
 use crate::retry::Retry;
 
 /// The rules of one queue. The default is a plain queue.
@@ -38,6 +39,8 @@ pub struct Rules {
     pub groups: Option<GroupKey>,
     /// No message that has a group is delivered. Has no effect without [`Self::groups`].
     pub hold_groups: bool,
+    /// The queue's place among the partitions that share its name.
+    pub partition: Partition,
     /// `x-single-active-consumer`.
     pub single_active: bool,
     /// A consumer with a higher priority replaces the single active consumer, as in a quorum queue.
@@ -75,6 +78,14 @@ pub struct Rules {
     /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty
     /// for most queues.
     pub once: Vec<Once>,
+}
+
+impl Rules {
+    /// The hash of a message's group; `None` if the message or the queue has none.
+    #[must_use]
+    pub fn group_of(&self, bare: &BareFormat, message: &Message) -> Option<u64> {
+        bare.group_hash(self.groups.as_ref()?, message)
+    }
 }
 
 /// Deduplication of messages that are published to one exchange and come through a deduplicating

@@ -9,6 +9,43 @@ use warren_replication::types::{Boot, Clock, Moment, NodeId, Process};
 
 use crate::settings::Settings;
 
+/// A shard's knowledge of its cluster. The fields are described in [`ClusterView`].
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) now: Moment,
+    pub(crate) wall: u64,
+    pub(crate) me: Process,
+    pub(crate) lease: Moment,
+    pub(crate) live: BTreeSet<Process>,
+    pub(crate) left: BTreeMap<Process, Moment>,
+    pub(crate) boots: FxHashMap<NodeId, Boot>,
+    pub(crate) links: FxHashMap<NodeId, Process>,
+    pub(crate) lost: BTreeSet<Bytes>,
+    pub(crate) settings: Settings,
+}
+
+impl Cluster {
+    pub(crate) fn new(me: Process, settings: Settings) -> Self {
+        Self {
+            now: Moment(0),
+            wall: 0,
+            me,
+            lease: Moment(0),
+            live: BTreeSet::new(),
+            left: BTreeMap::new(),
+            boots: FxHashMap::default(),
+            links: FxHashMap::default(),
+            lost: BTreeSet::new(),
+            settings,
+        }
+    }
+
+    pub(crate) fn view(&self) -> ClusterView<'_> {
+        let Self { now, wall, me, lease, ref live, ref left, ref boots, ref links, ref lost, ref settings } = *self;
+        ClusterView { now, wall, me, lease, live, left, boots, links, lost, settings }
+    }
+}
+
 /// The cluster as one turn sees it.
 pub(crate) struct ClusterView<'a> {
     pub(crate) now: Moment,

@@ -116,7 +116,7 @@ impl Outbox {
             say(ToEntry::Confirmed { session, confirms });
         }
         for (session, ranges) in self.refused.drain(..) {
-            say(ToEntry::Refused { session, ranges });
+            say(ToEntry::Refused { session, ranges, partitions: 1 });
         }
         for (session, from) in self.again.drain(..) {
             say(ToEntry::Again { session, from });

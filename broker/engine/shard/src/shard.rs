@@ -2,58 +2,54 @@
 //! what concerns many queues: links, membership, the lease.
 
 mod invariants;
+mod links;
+mod partitions;
 mod ticks;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{Boot, Clock, Moment, NodeId, Offset, Process, QueueId};
+use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::alarms::Alarms;
 use crate::bodies::Budget;
-use crate::client::QueueClient;
-use crate::cluster_view::ClusterView;
-use crate::local_queue::{Concern, LocalQueue, Reads, Turn, needs_lease};
+use crate::client::{ClientRequest, QueueClient};
+use crate::cluster_view::Cluster;
+use crate::local_queue::{LocalQueue, Reads, Turn, needs_lease};
+use crate::partitioned::Partitioned;
 use crate::settings::Settings;
 use crate::standby::Contents;
 use crate::status;
-use crate::step::{Effects, Input, Local, Scheduled, ToChannel};
+use crate::step::{Effects, Input, Scheduled, ToChannel};
 
 pub use invariants::Violation;
 
 /// The writes of one turn: queue, copy, and number of its last write.
 type Ticket = (u64, Vec<(QueueId, u32, u64)>);
 
-/// When a link comes up, at most this many queues use it in one turn. All of them at once would say
-/// more than a link should buffer.
-const GREETED: usize = 1_000;
-
 /// Some of a node's queues.
 #[derive(Debug)]
 pub struct Shard {
-    me: Process,
-    settings: Settings,
+    cluster: Cluster,
     queues: FxHashMap<QueueId, LocalQueue>,
-    /// The highest queue id that the applied catalog has shown. A lower id that is not here belongs
+    /// The partitioned queues, by base ID.
+    partitioned: FxHashMap<QueueId, Partitioned>,
+    /// Requests to partitions that wait for the next turn.
+    to_partitions: Vec<(QueueId, ClientRequest)>,
+    /// This turn's replies of partitions.
+    unmerged: Vec<(QueueId, (u64, u16, ToChannel))>,
+    /// Partitioned queues that are dropped when their last requests are answered.
+    deleted_partitioned: Vec<QueueId>,
+    /// The highest base ID that the applied catalog has shown. A lower one that is not here belongs
     /// to a deleted queue (§5.6).
     highest: Option<QueueId>,
-    live: BTreeSet<Process>,
-    left: BTreeMap<Process, Moment>,
-    boots: FxHashMap<NodeId, Boot>,
-    links: FxHashMap<NodeId, Process>,
     /// By node: queues that have not been told yet that its link is up.
     greeting: FxHashMap<NodeId, BTreeSet<QueueId>>,
-    /// Sites that an operator has given up for lost.
-    lost: BTreeSet<Bytes>,
-    lease: Moment,
-    /// The wall clock as of this turn.
-    wall: u64,
     /// Tickets whose queues wait for the disk.
     to_disk: VecDeque<Ticket>,
     /// Tickets whose queues wait for the store to take the write only (§5.7).
@@ -81,18 +77,14 @@ impl Shard {
     #[must_use]
     pub fn new(me: Process, settings: Settings) -> Self {
         Self {
-            me,
-            settings,
+            cluster: Cluster::new(me, settings),
             queues: FxHashMap::default(),
+            partitioned: FxHashMap::default(),
+            to_partitions: Vec::new(),
+            unmerged: Vec::new(),
+            deleted_partitioned: Vec::new(),
             highest: None,
-            live: BTreeSet::new(),
-            left: BTreeMap::new(),
-            boots: FxHashMap::default(),
-            links: FxHashMap::default(),
             greeting: FxHashMap::default(),
-            lost: BTreeSet::new(),
-            lease: Moment(0),
-            wall: 0,
             to_disk: VecDeque::new(),
             to_store: VecDeque::new(),
             last_ticket: 0,
@@ -152,7 +144,7 @@ impl Shard {
     /// process leads it and has a lease.
     #[must_use]
     pub fn contents(&self, now: Moment, queue: QueueId, from: u64) -> Option<Contents> {
-        let local = self.queues.get(&queue).filter(|local| local.is_leading() && now < self.lease)?;
+        let local = self.queues.get(&queue).filter(|local| local.is_leading() && now < self.cluster.lease)?;
         Contents::of(&local.copy()?.replica, from)
     }
 
@@ -162,41 +154,32 @@ impl Shard {
         self.queues.get(&queue)?.copy().map(|copy| &*copy.replica)
     }
 
-    /// Runs one turn over all inputs and adds what follows to `effects`, which should be empty.
+    /// Runs one turn over all inputs and adds what follows to `effects`, which should be empty. Complete them with
+    /// [`Shard::merge_partitions`].
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
-        self.wall = clock.wall;
+        (self.cluster.now, self.cluster.wall) = (now, clock.wall);
+        self.send_to_partitions(effects);
         for input in inputs {
-            self.input(now, input, effects);
+            self.input(input, effects);
         }
         if self.due.is_some_and(|due| due <= now) {
             self.due = None;
             for queue in std::mem::take(&mut self.gathering) {
                 if let Some(local) = self.queues.get_mut(&queue) {
                     local.gathering = false;
-                    self.with(now, queue, effects, |_, _| {});
+                    self.with(queue, effects, |_, _| {});
                 }
             }
         }
         let touched = std::mem::take(&mut self.touched);
         let (mut to_disk, mut to_store) = (Vec::new(), Vec::new());
         for queue in &touched {
-            let ticking = &mut self.ticking;
+            let (ticking, replied) = (&mut self.ticking, effects.replies.len());
             let Some(local) = self.queues.get_mut(queue) else { continue };
             local.touched = false;
             let mut turn = Turn {
-                cluster: ClusterView {
-                    now,
-                    wall: self.wall,
-                    me: self.me,
-                    lease: self.lease,
-                    live: &self.live,
-                    left: &self.left,
-                    boots: &self.boots,
-                    links: &self.links,
-                    lost: &self.lost,
-                    settings: &self.settings,
-                },
+                cluster: self.cluster.view(),
                 effects: &mut *effects,
                 budget: &mut self.budget,
                 reads: &mut self.reads,
@@ -224,6 +207,7 @@ impl Shard {
                 let waiting = if copy.replica.counts_received() { &mut to_store } else { &mut to_disk };
                 waiting.push((*queue, copy.life, copy.written));
             }
+            self.set_aside(*queue, &mut effects.replies, replied);
         }
         self.touched = touched;
         self.touched.clear();
@@ -256,14 +240,14 @@ impl Shard {
     /// When a turn is needed even if no input comes.
     #[must_use]
     pub fn due(&self) -> Option<Moment> {
-        self.due
+        self.has_partition_requests().then_some(self.cluster.now).or(self.due)
     }
 
     /// Called when the lease has run out before the effects of a turn were sent (§6.7). Removes
     /// everything from them that needs a lease. It is sent once the node has a lease again and
     /// still leads; deliveries to clients of this node go back to their queue.
     pub fn lease_lost(&mut self, now: Moment, effects: &mut Effects) {
-        self.lease = now.min(self.lease);
+        self.cluster.lease = now.min(self.cluster.lease);
         for (to, queue, message) in std::mem::take(&mut effects.messages) {
             match message {
                 QueueMessage::ToEntry(_, said) if needs_lease(&said) => {
@@ -285,32 +269,42 @@ impl Shard {
                 let Some(local) = self.queues.get_mut(queue) else { continue };
                 if local.client_mut().is_some_and(|client| client.unsay(reply)) {
                     touch(local, *queue, &mut self.touched);
+                    // The queue may have become partitioned later in the turn.
+                    self.partitioned.entry(*queue).and_modify(|partitioned| partitioned.withdrawn(0, reply));
                     return false;
                 }
             }
             true
         });
+        self.unmerged.retain(|(partition, (_, _, reply))| {
+            let Some(local) = self.queues.get_mut(partition) else { return true };
+            let is_withdrawn = local.client_mut().is_some_and(|client| client.unsay(reply));
+            if is_withdrawn {
+                touch(local, *partition, &mut self.touched);
+            }
+            !is_withdrawn
+        });
         effects.leased = false;
     }
 
-    fn input(&mut self, now: Moment, input: Input, effects: &mut Effects) {
+    fn input(&mut self, input: Input, effects: &mut Effects) {
         match input {
-            Input::Local(queue, local) => self.local(now, queue, local, effects),
+            Input::Local(queue, local) => self.request(queue, local, effects),
             Input::Peer { from, messages } => {
                 // Messages of an earlier process of that node no longer count.
-                if self.boots.get(&from.node).is_some_and(|boot| *boot > from.boot) {
+                if self.cluster.boots.get(&from.node).is_some_and(|boot| *boot > from.boot) {
                     return;
                 }
-                if self.links.get(&from.node) != Some(&from) {
-                    self.link(now, from, effects);
+                if self.cluster.links.get(&from.node) != Some(&from) {
+                    self.link(from, effects);
                 }
                 for (queue, message) in messages {
-                    if !self.queues.contains_key(&queue) && self.is_deleted(queue) {
+                    if self.is_deleted(queue) {
                         continue;
                     }
                     let waiting = if self.greeting.is_empty() { None } else { self.greeting.get_mut(&from.node) };
                     let greets = waiting.is_some_and(|waiting| waiting.remove(&queue));
-                    self.with(now, queue, effects, |local, turn| {
+                    self.with(queue, effects, |local, turn| {
                         if greets {
                             local.link_up(from, turn);
                         }
@@ -319,34 +313,34 @@ impl Shard {
                 }
             }
             Input::LinkUp(process) => {
-                if self.links.get(&process.node).is_some_and(|other| *other != process) {
-                    self.link_down(now, process.node, effects);
+                if self.cluster.links.get(&process.node).is_some_and(|other| *other != process) {
+                    self.link_down(process.node, effects);
                 }
-                self.link(now, process, effects);
+                self.link(process, effects);
             }
-            Input::LinkDown(node) => self.link_down(now, node, effects),
-            Input::Greet(node) => self.greet(now, node, effects),
-            Input::Persisted(ticket) => self.persisted(now, ticket, |shard| &mut shard.to_disk, effects),
-            Input::Taken(ticket) => self.persisted(now, ticket, |shard| &mut shard.to_store, effects),
+            Input::LinkDown(node) => self.link_down(node, effects),
+            Input::Greet(node) => self.greet(node, effects),
+            Input::Persisted(ticket) => self.persisted(ticket, |shard| &mut shard.to_disk, effects),
+            Input::Taken(ticket) => self.persisted(ticket, |shard| &mut shard.to_store, effects),
             Input::Transferred(queue, epoch, offsets) => {
                 // The queue may have been deleted meanwhile.
                 if self.queues.contains_key(&queue) {
-                    self.with(now, queue, effects, |local, turn| local.transferred(epoch, offsets, turn));
+                    self.with(queue, effects, |local, turn| local.transferred(epoch, offsets, turn));
                 }
             }
             Input::Deferred(queue, epoch, deferrals) => {
                 if self.queues.contains_key(&queue) {
-                    self.with(now, queue, effects, |local, turn| local.deferred(epoch, deferrals, turn));
+                    self.with(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn));
                 }
             }
             Input::Discarded(queue, why, messages) => {
                 if self.queues.contains_key(&queue) {
-                    self.with(now, queue, effects, |local, _| local.discarded(why, messages));
+                    self.with(queue, effects, |local, _| local.discarded(why, messages));
                 }
             }
             Input::Follow(queue, update) => {
                 if self.queues.contains_key(&queue) {
-                    self.with(now, queue, effects, |local, turn| local.follow(*update, turn));
+                    self.with(queue, effects, |local, turn| local.follow(*update, turn));
                 }
             }
             Input::Read { request, entries } => {
@@ -354,155 +348,89 @@ impl Shard {
                 let Some(asked) = self.reads.answered(request) else { return };
                 let copy = self.queues.get(&asked.queue).and_then(LocalQueue::copy);
                 if copy.is_some_and(|copy| copy.life == asked.life) {
-                    self.with(now, asked.queue, effects, |local, turn| local.read(request, asked, entries, turn));
+                    self.with(asked.queue, effects, |local, turn| local.read(request, asked, entries, turn));
                 }
             }
             Input::Queue(info) => {
-                self.highest = self.highest.max(Some(info.queue));
-                self.with(now, info.queue, effects, |local, turn| local.assigned(info, turn));
+                self.highest = self.highest.max(Some(info.queue.base()));
+                // From here on the queue exists, also for the requests that its new partitions get.
+                self.queues.entry(info.queue.base()).or_insert_with(|| LocalQueue::new(info.queue.base()));
+                self.assign_partition(&info, effects);
+                self.with(info.queue, effects, |local, turn| local.assigned(info, turn));
             }
             Input::Deleted(queue) => {
-                self.highest = self.highest.max(Some(queue));
+                self.highest = self.highest.max(Some(queue.base()));
+                self.delete_partition(queue);
                 if let Some(local) = self.queues.remove(&queue) {
                     self.alarms.cancel(queue, local.alarm);
-                    self.with_turn(now, effects, |_, turn| local.deleted(turn));
+                    self.with_turn(queue, effects, |_, turn| local.deleted(turn));
                 }
             }
-            Input::Live(live) => self.live(now, live, effects),
+            Input::Live(live) => self.live(live, effects),
             Input::Registered(node, boot) => {
                 // The catalog's last word counts: with a new disk a node's boots begin again at 1.
-                self.boots.insert(node, boot);
+                self.cluster.boots.insert(node, boot);
                 // The previous process is kept, as it may have led queues until a moment ago.
-                self.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
-                self.each_led(now, effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
+                self.cluster.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
+                self.each_led(effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
             }
             Input::Forgotten(node) => {
-                self.boots.remove(&node);
+                self.cluster.boots.remove(&node);
             }
             Input::LostSites(lost) => {
-                if self.lost != lost {
-                    self.lost = lost;
+                if self.cluster.lost != lost {
+                    self.cluster.lost = lost;
                     // The queues led here react at the end of the turn.
-                    self.each_led(now, effects, |_, _| {});
+                    self.each_led(effects, |_, _| {});
                 }
             }
-            Input::Lease(until) => self.lease = until,
+            Input::Lease(until) => self.cluster.lease = until,
             Input::Status { request, queues } => {
                 let statuses = queues.into_iter().filter_map(|queue| {
                     let local = self.queues.get_mut(&queue)?;
-                    let cluster = ClusterView {
-                        now,
-                        wall: self.wall,
-                        me: self.me,
-                        lease: self.lease,
-                        live: &self.live,
-                        left: &self.left,
-                        boots: &self.boots,
-                        links: &self.links,
-                        lost: &self.lost,
-                        settings: &self.settings,
-                    };
-                    status::of(queue, local, &cluster)
+                    status::of(queue, local, &self.cluster.view())
                 });
                 effects.statuses.push((request, statuses.collect()));
             }
-            Input::Tick => self.tick(now, effects),
+            Input::Tick => self.tick(self.cluster.now, effects),
         }
     }
 
     /// All writes up to this ticket have reached what these tickets wait for.
-    fn persisted(
-        &mut self,
-        now: Moment,
-        ticket: u64,
-        waiting: fn(&mut Self) -> &mut VecDeque<Ticket>,
-        effects: &mut Effects,
-    ) {
+    fn persisted(&mut self, ticket: u64, waiting: fn(&mut Self) -> &mut VecDeque<Ticket>, effects: &mut Effects) {
         while let Some((_, writes)) = waiting(self).pop_front_if(|(number, _)| *number <= ticket) {
             for (queue, life, written) in writes {
                 let copy = self.queues.get(&queue).and_then(LocalQueue::copy);
                 if copy.is_some_and(|copy| copy.life == life) {
-                    self.with(now, queue, effects, |local, turn| local.step(Event::Persisted(written), turn));
+                    self.with(queue, effects, |local, turn| local.step(Event::Persisted(written), turn));
                 }
             }
         }
     }
 
     fn is_deleted(&self, queue: QueueId) -> bool {
-        self.highest.is_some_and(|highest| queue <= highest)
+        let base = queue.base();
+        !self.queues.contains_key(&queue)
+            && self.highest.is_some_and(|highest| base <= highest)
+            && !self.queues.contains_key(&base)
     }
 
-    fn local(&mut self, now: Moment, queue: QueueId, input: Local, effects: &mut Effects) {
-        if !self.queues.contains_key(&queue) && self.is_deleted(queue) {
-            // A deleted queue answers like one that is just being deleted.
+    /// Passes a request to the client side of one queue or partition.
+    fn client_request(&mut self, queue: QueueId, request: ClientRequest, effects: &mut Effects) {
+        if !self.is_deleted(queue) {
+            return self.with(queue, effects, |local, turn| local.request(request, turn));
+        }
+        // A deleted queue answers like one that is just being deleted.
+        self.with_turn(queue, effects, |_, turn| {
             let mut client = Box::<QueueClient>::default();
-            client.local(now, input);
-            client.deleted(queue, &mut effects.replies);
-            return;
-        }
-        self.with(now, queue, effects, |local, turn| local.local(input, turn));
-    }
-
-    fn link(&mut self, now: Moment, process: Process, effects: &mut Effects) {
-        if process == self.me {
-            return;
-        }
-        self.links.insert(process.node, process);
-        self.greeting.insert(process.node, self.queues().into_iter().collect());
-        self.greet(now, process.node, effects);
-    }
-
-    /// The next queues use the new link to that node.
-    fn greet(&mut self, now: Moment, node: NodeId, effects: &mut Effects) {
-        let (Some(waiting), Some(process)) = (self.greeting.get_mut(&node), self.links.get(&node).copied()) else {
-            return;
-        };
-        let next: Vec<QueueId> = std::iter::from_fn(|| waiting.pop_first()).take(GREETED).collect();
-        if waiting.is_empty() {
-            self.greeting.remove(&node);
-        }
-        for queue in next {
-            // It may have been deleted meanwhile.
-            if self.queues.contains_key(&queue) {
-                self.with(now, queue, effects, |local, turn| local.link_up(process, turn));
-            }
-        }
-    }
-
-    fn link_down(&mut self, now: Moment, node: NodeId, effects: &mut Effects) {
-        self.greeting.remove(&node);
-        if self.links.remove(&node).is_some() {
-            self.each(now, effects, |local| !local.sleeps_through(node), |local, turn| local.link_down(node, turn));
-        }
-    }
-
-    fn live(&mut self, now: Moment, live: BTreeSet<Process>, effects: &mut Effects) {
-        if self.live == live {
-            return;
-        }
-        let shrinks = !self.live.is_subset(&live);
-        for process in self.live.difference(&live) {
-            self.left.insert(*process, now);
-        }
-        self.left.retain(|process, _| !live.contains(process));
-        self.live = live;
-        let concerned = |local: &mut LocalQueue| local.is_leading() && local.concern == Concern::Now;
-        self.each(now, effects, concerned, |local, turn| {
-            if shrinks {
-                local.look_for_gone(None, &turn.cluster);
-            }
+            client.request(turn.cluster.now, request);
+            client.deleted(queue, &mut turn.effects.replies);
         });
     }
 
     /// Lets one queue act within this turn.
-    fn with(
-        &mut self,
-        now: Moment,
-        queue: QueueId,
-        effects: &mut Effects,
-        act: impl FnOnce(&mut LocalQueue, &mut Turn<'_>),
-    ) {
-        self.with_turn(now, effects, |queues, turn| {
+    fn with(&mut self, queue: QueueId, effects: &mut Effects, act: impl FnOnce(&mut LocalQueue, &mut Turn<'_>)) {
+        self.with_turn(queue, effects, |queues, turn| {
             let (queues, touched) = queues;
             let local = queues.entry(queue).or_insert_with(|| LocalQueue::new(queue));
             if touch(local, queue, touched)
@@ -517,37 +445,28 @@ impl Shard {
         });
     }
 
+    /// Runs an action that concerns this queue.
     fn with_turn(
         &mut self,
-        now: Moment,
+        queue: QueueId,
         effects: &mut Effects,
         act: impl FnOnce((&mut FxHashMap<QueueId, LocalQueue>, &mut Vec<QueueId>), &mut Turn<'_>),
     ) {
+        let replied = effects.replies.len();
         let mut turn = Turn {
-            cluster: ClusterView {
-                now,
-                wall: self.wall,
-                me: self.me,
-                lease: self.lease,
-                live: &self.live,
-                left: &self.left,
-                boots: &self.boots,
-                links: &self.links,
-                lost: &self.lost,
-                settings: &self.settings,
-            },
+            cluster: self.cluster.view(),
             effects,
             budget: &mut self.budget,
             reads: &mut self.reads,
             actions: &mut self.actions,
         };
         act((&mut self.queues, &mut self.touched), &mut turn);
+        self.set_aside(queue, &mut effects.replies, replied);
     }
 
     /// Lets every chosen queue act, in the order of their ids.
     fn each(
         &mut self,
-        now: Moment,
         effects: &mut Effects,
         choose: impl Fn(&mut LocalQueue) -> bool,
         mut act: impl FnMut(&mut LocalQueue, &mut Turn<'_>),
@@ -556,13 +475,13 @@ impl Shard {
             self.queues.iter_mut().filter_map(|(queue, local)| choose(local).then_some(*queue)).collect();
         chosen.sort_unstable();
         for queue in chosen {
-            self.with(now, queue, effects, &mut act);
+            self.with(queue, effects, &mut act);
         }
     }
 
     /// Lets every queue act that is led here.
-    fn each_led(&mut self, now: Moment, effects: &mut Effects, act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
-        self.each(now, effects, |local| local.is_leading(), act);
+    fn each_led(&mut self, effects: &mut Effects, act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
+        self.each(effects, |local| local.is_leading(), act);
     }
 }
 

@@ -94,6 +94,9 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         damage,
     } = figures;
     let Counts { ready, unacked, bytes, consumers, wanting } = counts;
+    // Every partition has all consumers. Their prefetch may be in use at any, so room here says nothing.
+    let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
+    let consumers = if queue.partition() == 0 { consumers } else { 0 };
     let assignment = local.assignment()?;
     let leading = local.is_leading();
     let in_sync = assignment.isr.len();

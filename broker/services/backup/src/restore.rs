@@ -1,6 +1,7 @@
 //! Restores messages to a queue. They bypass routing, and keep their order, exchange and routing key. Each
 //! message carries its position in the saved queue, so repeating an interrupted restore creates no duplicates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -14,7 +15,7 @@ use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_message::{Message, Origin, RemoteQueue};
 use warren_replication::ranges::RangeSet;
-use warren_replication::types::{Offset, QueueId};
+use warren_replication::types::{NodeId, Offset, QueueId};
 
 use crate::error::BackupError;
 use crate::{Backups, Peers};
@@ -71,14 +72,22 @@ impl RestoreRequest {
 }
 
 impl Backups {
-    /// Returns the positions that this node's replica of the queue has already received.
+    /// Returns the positions that the queue's partitions led by this node have already received.
     ///
     /// # Errors
     /// The queue does not exist.
     pub async fn restored(&self, request: &RestoreRequest) -> Result<RestoredRanges, BackupError> {
-        let target = request.target(&self.cluster.catalog())?;
-        let ranges = self.store.restored(target.queue, request.source()).await;
-        Ok(ranges.map(|ranges| ranges.into_iter().map(|range| (range.start, range.end)).collect()))
+        let partitions: Vec<QueueId> = {
+            let catalog = self.cluster.catalog();
+            catalog.partitions(request.target(&catalog)?.queue).map(|(id, _)| id).collect()
+        };
+        let mut all = RestoredRanges::None;
+        for partition in partitions {
+            if let Some(ranges) = self.store.restored(partition, request.source()).await {
+                all.get_or_insert_default().extend(ranges.into_iter().map(|range| (range.start, range.end)));
+            }
+        }
+        Ok(all)
     }
 
     /// Begins the restore of one queue.
@@ -88,20 +97,26 @@ impl Backups {
     pub async fn restore(&self, request: &RestoreRequest, peers: &dyn Peers) -> Result<Restore, BackupError> {
         let name = || request.name.clone();
         let target = request.target(&self.cluster.catalog())?;
-        let leader = self.cluster.catalog().queue(target.queue).and_then(|queue| queue.assignment.leader);
-        let leader = leader.ok_or_else(|| BackupError::NoLeader(name()))?.node;
-        let ranges = if leader == self.cluster.process().node {
-            self.restored(request).await?
-        } else {
-            peers.restored(leader, request).await.map_err(|error| BackupError::LeaderUnreachable(name(), error))?
+        let leaders: Option<BTreeSet<NodeId>> = {
+            let catalog = self.cluster.catalog();
+            catalog.partitions(target.queue).map(|(_, queue)| Some(queue.assignment.leader?.node)).collect()
         };
-        let ranges = ranges.ok_or_else(|| BackupError::LeaderChanging(name()))?;
+        let mut known = RangeSet::new();
+        for leader in leaders.ok_or_else(|| BackupError::NoLeader(name()))? {
+            let ranges = if leader == self.cluster.process().node {
+                self.restored(request).await?
+            } else {
+                peers.restored(leader, request).await.map_err(|error| BackupError::LeaderUnreachable(name(), error))?
+            };
+            let ranges = ranges.ok_or_else(|| BackupError::LeaderChanging(name()))?;
+            ranges.into_iter().for_each(|(start, end)| known.insert(start..end));
+        }
         Ok(Restore {
             broker: self.cluster.clone(),
             channel: LocalChannel::restoring(self.cluster.clone()),
             target,
             source: request.source(),
-            known: ranges.into_iter().map(|(start, end)| start..end).collect(),
+            known,
             buffer: BytesMut::new(),
             batch: Vec::new(),
             bytes: 0,

@@ -13,7 +13,7 @@ use warren_broker::vhosts::{Metadata, with_default_type};
 use warren_broker::{events, hashes};
 use warren_catalog::{
     Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, ParameterKey,
-    Refusal, State, TopicPermissions,
+    PartitionCommand, Refusal, State, TopicPermissions,
 };
 use warren_http_client::model::{Imported, Remark};
 use warren_policy::Policy;
@@ -559,6 +559,9 @@ pub fn refresh(cluster: &dyn Cluster, command: Command) -> Command {
         }
         Command::DeclareExchange(declare) => {
             Command::DeclareExchange(DeclareExchange { owner, live: cluster.live(), ..declare })
+        }
+        Command::Partitions(PartitionCommand::Add { vhost, name, count, .. }) => {
+            Command::Partitions(PartitionCommand::Add { vhost, name, count, live: cluster.live() })
         }
         Command::ApplyPolicies { policies, .. } => {
             Command::ApplyPolicies { revision: cluster.catalog().policies().revision() + 1, policies }

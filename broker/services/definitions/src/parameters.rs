@@ -2,8 +2,9 @@
 
 use serde_json::{Map, Value, json};
 use warren_broker::owned::Owned;
-use warren_broker::{standby, vhosts};
+use warren_broker::vhosts;
 use warren_catalog::State;
+use warren_catalog::standby;
 use warren_service::globals;
 
 use crate::{limits, policies};

@@ -85,13 +85,14 @@ fn shovels(cluster: &str, catalog: &State, found: &mut Found) {
 /// The links that policies define for queues and exchanges.
 fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
     let policies = catalog.policies();
-    for (_, queue) in catalog.queues().filter(|(_, queue)| queue.exclusive.is_none() && queue.waiting_room_of.is_none())
-    {
+    let queues = catalog.whole_queues();
+    for (id, queue) in queues.filter(|(_, queue)| queue.exclusive.is_none() && queue.waiting_room_of.is_none()) {
         let Some(link) = policies.queue_link(queue) else { continue };
         let here = Here { cluster, vhost: &queue.vhost };
         let what = format!("queue '{}'", queue.name);
         if let Link::Sites(sites) = link {
-            for site in sites.sites.iter().filter(|site| site.name != cluster) {
+            let is_shared = catalog.partitioning(id).count() == 1;
+            for site in sites.sites.iter().filter(|site| is_shared && site.name != cluster) {
                 let plan = sites::queue_link(here, &queue.name, sites, site);
                 found.add(&queue.vhost, &what, plan);
             }

@@ -133,7 +133,7 @@ pub async fn supervise(
             let catalog = membership.state();
             let plans = planner.plans(&catalog);
             all = Some(plans.iter().map(|plan| plan.key.clone()).collect());
-            let is_active = !warren_broker::standby::is_passive(&catalog);
+            let is_active = !warren_catalog::standby::is_passive(&catalog);
             for plan in plans {
                 if is_active && placement::owner(plan, &catalog, live.iter()) == Some(me) {
                     here.insert(plan.key.clone(), plan.clone());

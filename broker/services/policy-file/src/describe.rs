@@ -119,7 +119,7 @@ pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) 
         diff.policies.push(Change { of: label(policy), now, then: lines(policy) });
     }
     let wanted = Policies::new(0, wanted);
-    for (_, queue) in catalog.queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
+    for (_, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
         let then = State::plan_under(&wanted, queue);
         if then != *queue.plan {
             diff.queues.push(PlanDiff {

@@ -2,7 +2,7 @@
 
 use warren_catalog::policies::Policies;
 use warren_catalog::{Pattern, Queue};
-use warren_policy::{Clients, DelayedRetry, FailBack, GroupKey, Link, Plan, Policy, QueueType};
+use warren_policy::{Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType};
 
 use warren_http_client::model::Explanation;
 
@@ -22,6 +22,7 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
             .and_then(|policy| policy.distribution.enabled_key())
             .map(|key| groups(&key, None)),
     );
+    plan.extend(winner.filter(|_| kind != QueueType::Stream).and_then(|policy| partitions(&policy.distribution)));
     if let Some(policy) = policies.of_exchange(vhost, queue) {
         let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
         let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
@@ -47,6 +48,7 @@ pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
     let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
     plan.extend(pauses(&policies.delayed_retry(queue)));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
+    plan.extend(partitions(&policies.distribution(queue)));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
 }
 
@@ -54,6 +56,12 @@ pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
 fn groups(key: &GroupKey, link: Option<&Link>) -> String {
     let sites = if matches!(link, Some(Link::Sites(_))) { ", and only at the site that received them" } else { "" };
     format!(" Messages with the same {key} are delivered one at a time, in publish order{sites}.")
+}
+
+/// The requested partitions, as a further sentence.
+fn partitions(distribution: &Distribution) -> Option<String> {
+    let count = distribution.partitions.filter(|count| *count > 1)?;
+    Some(format!(" At least {count} partitions are requested, each with these replicas."))
 }
 
 /// How long returned messages rest, as a further sentence.

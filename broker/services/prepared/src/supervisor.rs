@@ -71,10 +71,12 @@ pub async fn supervise(membership: Membership, connector: Connector, stop: Cance
 /// The plans of the queues that this process leads.
 fn wanted(catalog: &State, me: Process) -> BTreeMap<(String, String), Plan> {
     let policies = catalog.policies();
-    if policies.iter().all(|policy| policy.prepared.is_none()) || warren_broker::standby::is_passive(catalog) {
+    if policies.iter().all(|policy| policy.prepared.is_none()) || warren_catalog::standby::is_passive(catalog) {
         return BTreeMap::new();
     }
-    let led = catalog.queues().filter(|(_, queue)| queue.assignment.leader == Some(me));
+    let led = catalog
+        .queues()
+        .filter(|(id, queue)| queue.assignment.leader == Some(me) && catalog.partitioning(*id).count() == 1);
     led.filter_map(|(_, queue)| {
         let policy = policies.matching(&queue.vhost, &queue.name, queue.kind()).next()?;
         let settings = policy.prepared.clone().filter(|settings| is_for(settings, queue))?;

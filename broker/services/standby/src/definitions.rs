@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use warren_broker::{events, standby};
-use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, Queue, State};
+use warren_broker::events;
+use warren_catalog::{
+    Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, PartitionCommand, Queue, State,
+    standby,
+};
 use warren_definitions::{policies, refresh};
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_service::globals;
@@ -61,6 +64,7 @@ fn key(command: &Command, own_policies: bool) -> Option<Key> {
         }
         Command::LimitVhost { name, .. } => (9, encode(name)),
         Command::LimitUser { name, .. } => (10, encode(name)),
+        Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => (11, encode(&(vhost, name))),
         _ => return None,
     };
     Some((rank, name.ok()?))
@@ -128,6 +132,10 @@ fn describe(catalog: &State) -> Vec<Command> {
                 live: Vec::new(),
             })
         }));
+        all.extend(known.queues.iter().filter_map(|(name, id)| {
+            let (vhost, name, count) = (vhost.to_owned(), name.clone(), catalog.partitioning(*id).count());
+            (count > 1).then(|| Command::Partitions(PartitionCommand::Add { vhost, name, count, live: Vec::new() }))
+        }));
         all.extend(catalog.bindings(vhost).filter_map(|(source, binding)| {
             let destination = match &binding.destination {
                 Destination::Exchange(name) => DestinationName::Exchange(name.clone()),
@@ -158,7 +166,8 @@ fn removal(catalog: &State, definition: Command) -> Option<Command> {
         Command::DeclareExchange(DeclareExchange { vhost, name, .. }) => {
             Command::DeleteExchange { vhost, name, if_unused: false }
         }
-        Command::DeclareQueue(DeclareQueue { vhost, name, .. }) => {
+        Command::DeclareQueue(DeclareQueue { vhost, name, .. })
+        | Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => {
             Command::DeleteQueue { queue: catalog.queue_named(&vhost, &name).ok()?.0, compared: None }
         }
         Command::Bind(bind) => Command::Unbind(bind),
@@ -167,13 +176,22 @@ fn removal(catalog: &State, definition: Command) -> Option<Command> {
     })
 }
 
+/// Whether an object has to be deleted before it can get the wanted definition.
+fn must_replace(own: &Command, wanted: &Command) -> bool {
+    use PartitionCommand::Add;
+    match (own, wanted) {
+        (Command::DeclareQueue(_) | Command::DeclareExchange(_), _) => own != wanted,
+        (Command::Partitions(Add { count, .. }), Command::Partitions(Add { count: wanted, .. })) => count > wanted,
+        _ => false,
+    }
+}
+
 /// The commands that make `own` like `wanted`, in phases. Objects that a removal deletes implicitly, such
 /// as the bindings of a replaced queue, are recreated in the next round.
 fn difference(catalog: &State, own: &Definitions, wanted: &Definitions) -> Vec<Vec<Command>> {
     let mut phases = BTreeMap::<i16, Vec<Command>>::new();
     for (key, definition) in own {
-        let is_fixed = matches!(definition, Command::DeclareQueue(_) | Command::DeclareExchange(_));
-        if wanted.get(key).is_none_or(|wanted| is_fixed && wanted != definition) {
+        if wanted.get(key).is_none_or(|wanted| must_replace(definition, wanted)) {
             // Users go last, so that some administrator can always log in.
             let phase = if matches!(definition, Command::PutUser { .. }) { i16::MAX } else { -1 - i16::from(key.0) };
             phases.entry(phase).or_default().extend(removal(catalog, definition.clone()));
@@ -208,7 +226,7 @@ pub(crate) async fn copy(pair: Pair<'_>) -> Result<bool, StandbyError> {
     let (described, version) = {
         let catalog = service.cluster.catalog();
         // A difference could delete them before they are handed over.
-        if catalog.queues().any(|(id, _)| id.0 < site.first_copy) {
+        if catalog.whole_queues().any(|(id, _)| id.0 < site.first_copy) {
             return Ok(false);
         }
         (describe(&catalog), catalog.version())

@@ -26,7 +26,7 @@ pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, S
     let (left, mut copies): (Vec<QueueId>, Vec<QueueId>) = {
         let catalog = service.cluster.catalog();
         let led = catalog.queues().filter(|(_, queue)| queue.assignment.leader == Some(me));
-        led.map(|(id, _)| id).partition(|id| id.0 < site.first_copy)
+        led.map(|(id, _)| id).partition(|id| id.base().0 < site.first_copy)
     };
     leftovers::clear(pair, left).await?;
     let start = copies.partition_point(|id| id.0 < *first);
@@ -60,7 +60,7 @@ impl Round<'_> {
             let catalog = service.cluster.catalog();
             let described = found.filter_map(|(id, contents)| {
                 let (queue, contents) = (catalog.queue(*id)?, contents?);
-                let (vhost, name) = (queue.vhost.clone(), queue.name.clone());
+                let (vhost, name) = (Copy::address(&queue.vhost, id.partition()), queue.name.clone());
                 let copy = Copy { vhost, name, next: contents.next, has_room: !contents.is_changing };
                 Some(((*id, contents), copy))
             });
@@ -118,7 +118,7 @@ impl Round<'_> {
         if !messages.is_empty() {
             self.served.get_or_insert(queue);
         }
-        let source = RemoteQueue::new(self.pair.other.site.number, &copy.vhost, &copy.name, original.queue.0);
+        let source = RemoteQueue::new(self.pair.other.site.number, copy.place().0, &copy.name, original.queue.0);
         self.pair.service.replicas.follow(queue, Update { source, messages, settled });
         Ok(true)
     }

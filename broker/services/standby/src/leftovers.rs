@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_catalog::{Command, State};
+use warren_catalog::{Command, PartitionCommand, State};
 use warren_definitions::arguments::to_json;
 use warren_http_client::encode;
 use warren_http_client::model::Restored;
@@ -26,7 +26,12 @@ pub(crate) async fn clear(pair: Pair<'_>, queues: Vec<QueueId>) -> Result<(), St
             Err(error) => outcome = Err(error),
         }
     }
-    delete(pair, done).await.and(outcome)
+    // Other nodes may still be handing over other partitions of a queue.
+    let is_partition = |queue: &QueueId| pair.service.cluster.catalog().partitioning(*queue).count() > 1;
+    let (partitions, queues): (Vec<_>, Vec<_>) = done.into_iter().partition(is_partition);
+    let reports = partitions.into_iter().map(|queue| Command::Partitions(PartitionCommand::HandedOver { queue }));
+    let reported = propose(pair, reports.collect()).await;
+    delete(pair, queues).await.and(reported).and(outcome)
 }
 
 /// Deletes queues. A delay queue is deleted with its exchange.

@@ -1,7 +1,7 @@
 //! A site's role, as stored in its catalog.
 
 use serde::{Deserialize, Serialize};
-use warren_broker::standby::key;
+use warren_catalog::standby::key;
 use warren_catalog::{Command, State};
 use warren_http_client::model::{Role, SiteAccess, SiteName};
 
@@ -88,7 +88,7 @@ pub(crate) fn may_copy(service: &Standby, number: u64) -> Result<(), StandbyErro
 #[cfg(test)]
 mod tests {
     use warren_broker::ports::CatalogAccess;
-    use warren_broker::standby::is_passive;
+    use warren_catalog::standby::is_passive;
     use warren_service::testing::FakeCluster;
 
     use super::*;

@@ -39,12 +39,27 @@ pub(crate) struct Request {
 /// The state of a standby's copy of a queue.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Copy {
+    /// See [`Copy::address`].
     pub(crate) vhost: String,
     pub(crate) name: String,
     /// The offset behind its last message.
     pub(crate) next: u64,
     /// Whether it can take more messages now.
     pub(crate) has_room: bool,
+}
+
+impl Copy {
+    /// Names a partition in the field `vhost`, which otherwise has no zero byte. A site of an earlier release thus
+    /// still understands the request, and finds no such queue.
+    pub(crate) fn address(vhost: &str, partition: u16) -> String {
+        if partition == 0 { vhost.to_owned() } else { format!("{vhost}\0{partition}") }
+    }
+
+    /// The virtual host and the partition.
+    pub(crate) fn place(&self) -> (&str, u16) {
+        let partition = self.vhost.split_once('\0').and_then(|(vhost, number)| Some((vhost, number.parse().ok()?)));
+        partition.unwrap_or((&self.vhost, 0))
+    }
 }
 
 /// The state of the original queue. The response has one per copy, or `None` if its leader did not answer.
@@ -106,7 +121,8 @@ impl Standby {
 fn by_leader(service: &Standby, copies: &[Copy]) -> BTreeMap<NodeId, (Vec<usize>, Vec<QueueRequest>)> {
     let catalog = service.cluster.catalog();
     let find = |copy: &Copy| {
-        let queue = find_queue(&catalog, &copy.vhost, &copy.name)?;
+        let (vhost, partition) = copy.place();
+        let queue = find_queue(&catalog, vhost, &copy.name)?.with_partition(partition);
         let known = catalog.queue(queue)?;
         let is_room = known.is_delay_queue();
         Some((known.assignment.leader?.node, QueueRequest { queue, from: copy.next, has_room: copy.has_room, is_room }))

@@ -9,6 +9,9 @@ pub struct MoveRow {
     pub queue: String,
     /// Its virtual host.
     pub vhost: String,
+    /// The partition, if the queue has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u16>,
     /// The node that leads it.
     pub from: String,
     /// The node that is going to lead it; the same as `from` if only replicas move.

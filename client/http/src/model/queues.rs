@@ -57,14 +57,37 @@ pub struct QueueRow {
     /// Messages that are reserved for other sites. `unacked` includes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<SiteShare>,
+    /// Its partitions, if it has several. The counts and rates above are their sums, and the replicas are those of
+    /// partition 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<PartitionRow>,
+}
+
+/// One partition of a queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PartitionRow {
+    /// Its number, from 0.
+    pub partition: u16,
+    /// It was added recently, and delivers no groups until lower partitions have delivered their earlier messages.
+    pub holds_groups: bool,
+    /// Its replicas and counts. Only partition 0 counts the consumers.
+    #[serde(flatten)]
+    pub row: QueueRow,
 }
 
 impl QueueRow {
+    /// The parts that are replicated separately: its partitions, or the queue itself.
+    pub fn parts(&self) -> impl Iterator<Item = &Self> {
+        self.partitions.iter().map(|partition| &partition.row).chain(self.partitions.is_empty().then_some(self))
+    }
+
     /// Whether some of the nodes that its policy asks for do not have it in sync yet.
     #[must_use]
     pub fn is_moving(&self) -> bool {
-        let has_it = |node: &String| self.in_sync.contains(node) || self.trailing.contains_key(node);
-        self.leader.is_none() || !self.leaving.is_empty() || !self.mirrors.iter().all(has_it)
+        self.parts().any(|part| {
+            let has_it = |node: &String| part.in_sync.contains(node) || part.trailing.contains_key(node);
+            part.leader.is_none() || !part.leaving.is_empty() || !part.mirrors.iter().all(has_it)
+        })
     }
 }
 

@@ -125,6 +125,7 @@ fn assert_has_everything(state: &State, name: &str) {
         version: _,
         // Derived from `queues`, which the invariants check.
         index: _,
+        partitioned: _,
         vhosts,
         users,
         queues,

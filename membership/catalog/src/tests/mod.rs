@@ -8,6 +8,7 @@ mod groups;
 mod handover;
 mod nodes;
 mod parameters;
+mod partitions;
 mod policies;
 mod properties;
 mod queues;

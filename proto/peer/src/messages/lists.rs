@@ -40,7 +40,7 @@ pub(super) fn sequences_out(session: Session, ranges: impl ExactSizeIterator<Ite
         table.near(first);
         table.near(last);
     }
-    wire::Sequences { session: Some(session_out(session)), ranges: table.finish(), offsets: Bytes::new() }
+    wire::Sequences { session: Some(session_out(session)), ranges: table.finish(), ..wire::Sequences::default() }
 }
 
 pub(super) fn confirms_out(session: Session, confirms: &[Confirm]) -> wire::Sequences {

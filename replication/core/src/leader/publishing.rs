@@ -118,6 +118,7 @@ impl Leader {
             None => Verdict::New,
         };
         let refusal = match verdict {
+            Verdict::New if !is_duplicate && terms.misrouted.contains(&nth) => Some(false),
             Verdict::New if !is_duplicate => terms.refuse(&message),
             Verdict::Refused => Some(false),
             _ => None,

@@ -2,7 +2,7 @@
 
 use warren_amqp::with_long_header;
 use warren_convert::amqp091::origin;
-use warren_message::Message;
+use warren_message::{Message, RemoteQueue};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
@@ -83,8 +83,16 @@ impl Channel {
 
     /// Adds the message's position in its queue to its headers. Links of other sites deduplicate by it
     /// (REPLICATION.md §4.8).
-    pub(super) fn mark_origin(&self, message: &mut Message, consumer: u64, (offset, floor): (Offset, Offset)) {
+    pub(super) fn mark_origin(
+        &self,
+        message: &mut Message,
+        consumer: u64,
+        from: QueueId,
+        (offset, floor): (Offset, Offset),
+    ) {
         if let Some(queue) = self.consumers.get(&consumer).and_then(|consumer| consumer.origin) {
+            // Each partition numbers its messages separately.
+            let queue = RemoteQueue { queue: from.0, ..queue };
             message.properties = origin::write(&queue, &message.properties, offset.0, floor.0);
         }
     }

@@ -16,7 +16,6 @@ mod prefetch;
 mod publish;
 mod schedule_commands;
 mod settle;
-mod shares;
 mod sink;
 mod timeouts;
 mod topology;
@@ -32,6 +31,7 @@ use warren_amqp::ShortStr;
 use warren_broker::counters::Counters;
 use warren_broker::operations::Publisher;
 use warren_replication::types::{Offset, QueueId, Session};
+use warren_shard::shares::Shares;
 use warren_shard::step::ToChannel;
 
 pub use crate::confirms::Confirm;
@@ -48,7 +48,6 @@ use direct_reply::Requester;
 pub use publish::Publish;
 use schedule_commands::ScheduleCommands;
 pub use settle::Disposition;
-use shares::Shares;
 pub use sink::{Delivery, Fetched, Reply, Sink};
 use timeouts::Timeouts;
 use topology::{AfterCount, AfterProposal, Deletion};
@@ -230,7 +229,7 @@ impl Channel {
                 if self.marks_origins {
                     // A reserved message is identified by the number of its reservation (REPLICATION.md §4.9).
                     let position = reservation.map_or((offset, floor), |to| (Offset(to.number), Offset(to.floor)));
-                    self.mark_origin(&mut message, consumer, position);
+                    self.mark_origin(&mut message, consumer, queue, position);
                 }
                 self.on_arrival(ctx, sink, Arrival { consumer, queue, offset, redelivered, message });
             }

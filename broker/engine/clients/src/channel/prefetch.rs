@@ -2,9 +2,9 @@
 //! just after it was lowered, are parked in the channel.
 
 use warren_queue_messages::Share;
+use warren_shard::shares::{Shares, Usage};
 use warren_shard::step::Local;
 
-use super::shares::{Shares, Usage};
 use super::{Channel, Sink};
 use crate::context::Context;
 

@@ -150,7 +150,7 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         let found = ctx.operate(|operations| {
             let queue = operations.queue(&request.name, Some(Verb::Configure))?;
-            Ok((queue, operations.catalog.queue(queue).is_some_and(|queue| queue.assignment.leader.is_some())))
+            Ok((queue, operations.catalog.partitions(queue).all(|(_, queue)| queue.assignment.leader.is_some())))
         });
         let (queue, has_leader) = match found {
             Err(error) if error.is_not_found() => {

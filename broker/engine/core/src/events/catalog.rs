@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 use warren_amqp::{FieldArray, FieldTable, ShortStr, Value};
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
+use warren_catalog::standby;
 use warren_catalog::{BindingChange, Change, Command, Destination, ParameterKey, State, UserLimits, VhostLimits};
 use warren_policy::{Policy, Setting};
 
 use super::{BROKER, Event, Events, pid, terms};
-use crate::{standby, vhosts};
+use crate::vhosts;
 
 /// A command that is being proposed, and its events.
 #[derive(Debug)]
@@ -230,7 +231,7 @@ fn events_of(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
         Change::Unbound(binding) => bound("binding.deleted", catalog, binding, among).into_iter().collect(),
         Change::QueueDeclared(id) => {
             // The queue may have been deleted since.
-            let queue = catalog.queue(*id).filter(|queue| queue.waiting_room_of.is_none());
+            let queue = catalog.queue(*id).filter(|queue| queue.waiting_room_of.is_none() && id.partition() == 0);
             let event = queue.map(|queue| {
                 let owner = queue.exclusive.map_or(String::new(), |owner| {
                     let node = catalog.node(owner.process.node).map_or("", |node| node.name.as_str());
@@ -251,7 +252,7 @@ fn events_of(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
             });
             event.into_iter().collect()
         }
-        Change::QueueDeleted { vhost, name, .. } => {
+        Change::QueueDeleted { queue, vhost, name } if queue.partition() == 0 => {
             vec![Event::new("queue.deleted", [("name", text(name)), ("vhost", text(vhost))])]
         }
         _ => Vec::new(),

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use warren_catalog::{Arguments, Resource, State, Value, Verb};
+use warren_catalog::{Arguments, Resource, State, Value, Verb, standby};
 use warren_oauth::Grants;
 use warren_replication::types::NodeId;
 
 use super::OperationError;
 use crate::auth::Identity;
 use crate::authorization::{Action, DEFAULT_EXCHANGE, Principal, Tag, permits};
-use crate::{sites, standby};
+use crate::sites;
 
 /// On whose behalf a connection or request acts, and in which virtual host.
 #[derive(Clone, Debug)]

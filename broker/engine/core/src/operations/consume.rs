@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use warren_catalog::partitions::Obstacle;
 use warren_catalog::{Arguments, Value, Verb};
 use warren_policy::measure;
 use warren_queue_messages::{ReadFrom, Reading, StreamFilter};
@@ -117,6 +118,9 @@ impl Operations<'_> {
         if self.access.visitor.is_none() || consuming.no_ack {
             let text = format!("only links of other sites consume {resource} for a site");
             return Err(OperationError::AccessRefused(text));
+        }
+        if self.catalog.partitioning(queue).count() > 1 {
+            return Err(OperationError::PreconditionFailed(format!("{resource}: {}", Obstacle::MultiActive)));
         }
         if !sites::shares_queue(self.catalog, &self.access.vhost, consuming.queue, site) {
             return Err(OperationError::PreconditionFailed(format!(

@@ -13,6 +13,7 @@ use std::hash::Hasher;
 
 use fnv::FnvHasher;
 use warren_catalog::{Destination, HashOn};
+use warren_queue::partition::jump_hash;
 
 use super::message::Routed;
 use super::targets::Found;
@@ -66,7 +67,7 @@ impl ConsistentHash {
 
     pub(super) fn route<'a>(&'a self, message: &Routed<'_>, found: &mut Found<'a>) {
         let Some((total, _)) = self.ends.last() else { return };
-        let bucket = jump(self.hash(message), *total);
+        let bucket = jump_hash(self.hash(message), *total);
         let place = self.ends.partition_point(|(end, _)| *end <= bucket);
         if let Some((_, destination)) = self.ends.get(place) {
             found.add(destination);
@@ -111,17 +112,6 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
     hash ^= hash >> 33;
     hash = hash.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     hash ^ (hash >> 33)
-}
-
-/// Jump consistent hash (Lamping, Veach): a bucket below `buckets`, which is not 0.
-fn jump(mut key: u64, buckets: u64) -> u64 {
-    let (mut bucket, mut next) = (0, 0);
-    while next < buckets {
-        bucket = next;
-        key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        next = ((bucket + 1) as f64 * ((1u64 << 31) as f64 / ((key >> 33) + 1) as f64)) as u64;
-    }
-    bucket
 }
 
 #[cfg(test)]

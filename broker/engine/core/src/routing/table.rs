@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use warren_amqp::Properties;
-use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, State};
+use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, Queue, State};
 use warren_replication::types::QueueId;
 
 use super::direct::Direct;
@@ -249,8 +249,9 @@ impl Table {
             }
             Change::QueueDeclared(id) => {
                 let made = state.queue(*id).and_then(|queue| Some((self.0.get_mut(queue.vhost.as_str())?, queue)));
-                // Clients cannot address the hidden queue of an exchange.
-                if let Some((table, queue)) = made.filter(|(_, queue)| queue.waiting_room_of.is_none()) {
+                // Clients cannot address the hidden queue of an exchange, or a single partition.
+                let is_listed = |(_, queue): &(_, &Queue)| queue.waiting_room_of.is_none() && id.partition() == 0;
+                if let Some((table, queue)) = made.filter(is_listed) {
                     table.queues.insert(queue.name.as_str().into(), *id);
                 }
             }

@@ -118,7 +118,7 @@ impl Driver {
                 alarm.as_mut().reset(Instant::now() + Duration::from_micros(due.micros_since(now())));
                 set = Some(due);
             }
-            let goes_on = self.greet() | self.look_on();
+            let goes_on = self.greet() | self.look_on() | self.shard.has_partition_requests();
             tokio::select! {
                 biased;
                 _ = ticks.tick() => self.inputs.push(Input::Tick),
@@ -227,6 +227,7 @@ impl Driver {
                 self.shard.lease_lost(moment, &mut self.effects);
             }
         }
+        self.shard.merge_partitions(&mut self.effects);
         let Effects {
             writes,
             ticket,

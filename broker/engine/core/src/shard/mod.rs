@@ -326,9 +326,9 @@ impl LinkEvents for Shards {
     }
 }
 
-/// The shard of a queue. Ids are dense, so this spreads queues evenly.
+/// The shard of a queue and all its partitions. Base IDs are dense, so this spreads queues evenly.
 fn shard_of(queue: QueueId, count: usize) -> usize {
-    usize::try_from(queue.0 % count as u64).unwrap_or(0)
+    usize::try_from(queue.base().0 % count as u64).unwrap_or(0)
 }
 
 /// The current time, by the clock that leases use.

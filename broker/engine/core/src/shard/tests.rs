@@ -229,19 +229,7 @@ impl<'a> Client<'a> {
     }
 
     fn consume(&self) {
-        let spec = ConsumerSpec {
-            key: self.key(),
-            tag: Bytes::from_static(b"tag"),
-            prefetch: 0,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: None,
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: None,
-        };
+        let spec = ConsumerSpec { tag: Bytes::from_static(b"tag"), ..ConsumerSpec::new(self.key()) };
         self.node.shards.submit(vec![(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
 

@@ -7,8 +7,10 @@ mod channels;
 mod credit;
 mod deliveries;
 mod held;
+mod inspection;
 mod publishers;
 mod questions;
+mod requests;
 mod shares;
 mod slack;
 
@@ -18,14 +20,15 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Held, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Moment, NodeId, Offset, QueueId, Session};
+use warren_replication::types::{Moment, NodeId, Offset, QueueId};
 
 use crate::settings::Settings;
-use crate::step::{Local, ToChannel};
+use crate::step::ToChannel;
 use channels::Channels;
 use held::{HeldMessages, HeldState};
 use publishers::Publishers;
-use questions::{Asked, Question};
+use questions::Question;
+pub(crate) use requests::ClientRequest;
 use slack::Slack;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -238,122 +241,6 @@ impl QueueClient {
         self.publishers.say_ended(&mut self.out);
     }
 
-    /// Handles a request of a channel of this node.
-    pub(crate) fn local(&mut self, now: Moment, local: Local) {
-        match local {
-            Local::Publish { session, messages } => {
-                if let Some(message) = self.publishers.publish(now, session, messages) {
-                    self.say(message);
-                }
-            }
-            Local::ChannelClosed { session } => self.channel_closed(session),
-            Local::Consume { spec, cancel_on_failover } => {
-                let consumer = Consumer {
-                    spec: spec.clone(),
-                    cancel_on_failover,
-                    order: self.next_order,
-                    attached: false,
-                    cancelled: false,
-                    unwritten_before: 0,
-                    unwritten: 0,
-                    written: 0,
-                    unsettled: VecDeque::new(),
-                    received: 0,
-                    is_drained: false,
-                };
-                self.next_order += 1;
-                let ConsumerKey { connection, channel, number, .. } = spec.key;
-                self.consumers.insert(number, consumer);
-                self.asking.insert(number);
-                self.expect_report(now, number, spec.share);
-                self.channels.of((connection, channel)).consumers.insert(number);
-                self.say(ToLeader::Consume { spec });
-            }
-            Local::Cancel(key) => self.cancel(key),
-            Local::Written(key, messages) => self.written(key, messages),
-            Local::Acknowledged(key, messages) => self.acknowledged(key, messages),
-            Local::Flow { consumer, credit, drain } => self.set_flow(consumer, credit, drain),
-            Local::Named { connection, channel, request, named } => {
-                self.ask(now, (connection, channel, request), Asked::Named(named));
-            }
-            Local::Share(key, share) => self.set_share(now, key, share),
-            Local::Settle(offsets, reason) => self.settle(offsets, reason),
-            Local::Return(offsets) => self.returned(offsets, true),
-            Local::GiveBack(offsets) => self.returned(offsets, false),
-            Local::Get(key) => {
-                self.wait_for(key);
-                self.say(ToLeader::Get { key });
-            }
-            Local::Purge { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Purge);
-            }
-            Local::Count { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Count);
-            }
-            Local::Barrier { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Barrier)
-            }
-            Local::Close { connection, channel, request, if_unused, if_empty } => {
-                self.ask(now, (connection, channel, request), Asked::Close { if_unused, if_empty });
-            }
-        }
-    }
-
-    /// Notes who waits for the answer to a get.
-    fn wait_for(&mut self, get: ConsumerKey) {
-        self.gets.insert(get.number, get);
-        self.channels.of((get.connection, get.channel)).gets.insert(get.number);
-    }
-
-    fn got(&mut self, get: ConsumerKey) -> bool {
-        let waited = self.gets.remove(&get.number).is_some();
-        if waited {
-            self.channels.end((get.connection, get.channel), |channel| _ = channel.gets.remove(&get.number));
-        }
-        waited
-    }
-
-    fn remove_consumer(&mut self, key: ConsumerKey) {
-        self.consumers.remove(&key.number);
-        self.channels.end((key.connection, key.channel), |channel| _ = channel.consumers.remove(&key.number));
-    }
-
-    fn cancel(&mut self, key: ConsumerKey) {
-        let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
-        consumer.cancelled = true;
-        self.asking.remove(&key.number);
-        if consumer.unsettled.is_empty() {
-            self.remove_consumer(key);
-        }
-        self.say(ToLeader::Cancel { consumer: key });
-    }
-
-    fn channel_closed(&mut self, session: Session) {
-        let (connection, channel) = (session.connection, session.channel);
-        let mine = |key: &ConsumerKey| key.connection == connection && key.channel == channel;
-        let had = self.channels.close((connection, channel));
-        for number in &had.consumers {
-            self.asking.remove(number);
-            if let Some(consumer) = self.consumers.remove(number).filter(|consumer| !consumer.cancelled) {
-                self.say(ToLeader::Cancel { consumer: consumer.spec.key });
-            }
-        }
-        let mut held = had.given();
-        held.retain(|offset| self.held.get(*offset).is_some_and(|held| mine(&held.key)));
-        self.give_back(held.into_iter().map(Offset).collect(), false);
-        self.outdated.retain(|_, others| {
-            others.retain(|key| !mine(key));
-            !others.is_empty()
-        });
-        for number in &had.gets {
-            self.gets.remove(number);
-        }
-        for number in &had.questions {
-            self.questions.remove(number);
-        }
-        self.publishers.close(session);
-    }
-
     /// Handles a message of the leader that has our claim. `counted` says that clients want to see
     /// delivery counts.
     pub(crate) fn message(
@@ -368,7 +255,7 @@ impl QueueClient {
         self.patience = settings.resend_after;
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
-            ToEntry::Refused { session, ranges } => self.publishers.refuse(session, &ranges, &settings.bare),
+            ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, &settings.bare),
             ToEntry::Again { session, from } => {
                 self.publishers.again(now, session, from, settings, &mut self.out);
             }
@@ -464,6 +351,13 @@ impl QueueClient {
             // one link: a second claim would take back what is under way to this node.
             self.heard = now;
             self.patience = self.patience.saturating_mul(2).min(settings.resend_after * 16);
+            self.publishers.resend_all(settings, &mut self.out);
+        }
+    }
+
+    /// Repeats all unanswered publishes.
+    pub(crate) fn resend_publishes(&mut self, settings: &Settings) {
+        if self.attached {
             self.publishers.resend_all(settings, &mut self.out);
         }
     }

@@ -10,6 +10,7 @@ use warren_queue_messages::ToLeader;
 use warren_replication::types::{Confirm, Moment, QueueId, Session};
 
 use super::Replies;
+use super::inspection::Unanswered;
 use crate::settings::Settings;
 use crate::step::ToChannel;
 
@@ -121,6 +122,18 @@ impl Publishers {
     /// Whether any publish is unanswered.
     pub(super) fn is_waiting(&self) -> bool {
         self.pending > 0
+    }
+
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = Unanswered<'_>> {
+        self.sessions.iter().flat_map(|(session, publisher)| {
+            publisher.pending.iter().map(|Publish { sequence, since, message }| Unanswered {
+                session: *session,
+                is_closed: publisher.closed,
+                sequence: *sequence,
+                since: *since,
+                message,
+            })
+        })
     }
 
     /// Keeps the publishes, and returns the message that sends them to the leader.

@@ -72,10 +72,11 @@ impl Leader {
         let refuses = refuses(&self.rules);
         let knows = dedup_keys::asks(&self.rules);
         let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
-        if !refuses && !knows && !refuses_batches {
+        let misrouted = self.misrouted(messages, bare);
+        if !refuses && !knows && !refuses_batches && misrouted.is_empty() {
             return None;
         }
-        let mut terms = Terms { refuses_batches, ..Terms::default() };
+        let mut terms = Terms { refuses_batches, misrouted, ..Terms::default() };
         if refuses {
             let queue_state = log.queue_state();
             let ready = self.queue.as_ref().map_or(queue_state.live().len(), |queue| queue.counts().ready);

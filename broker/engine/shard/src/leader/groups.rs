@@ -5,7 +5,6 @@ use super::Leader;
 impl Leader {
     /// Whether any committed message, in any state, is in a group whose hash matches. `None` while the groups of
     /// some messages are unknown. Without [`warren_queue::Rules::groups`], no message has a group.
-    #[expect(dead_code, reason = "for raising the number of partitions")]
     pub(crate) fn has_group(&self, matches: impl Fn(u64) -> bool) -> Option<bool> {
         let found = self.queue.as_ref()?.any_group(matches);
         (found || !self.intake.has_more()).then_some(found)

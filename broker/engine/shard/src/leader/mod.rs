@@ -15,7 +15,7 @@
 //! - `statistics` reads the sizes of inherited messages and the timestamp of the next one
 //! - `succession` keeps the order of consumers across a change of the leader
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
-//! - `groups` answers queries about message groups
+//! - `groups` answers queries about message groups; `partition` takes part in adding partitions
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod backlogs;
@@ -33,6 +33,7 @@ mod log;
 mod messages;
 mod moves;
 mod notes;
+mod partition;
 mod questions;
 mod queued_keys;
 mod reads;
@@ -75,6 +76,7 @@ use held_publishes::HeldPublishes;
 use intake::Intake;
 pub(crate) use log::Log;
 use moves::Moves;
+use partition::Resizing;
 use questions::Questions;
 use reserving::number;
 use retry::Retries;
@@ -133,6 +135,7 @@ pub(crate) struct Leader {
     drains: Drains,
     /// As in the last note.
     recent_purges: Vec<Purge>,
+    resizing: Resizing,
     rotation: Rotation,
     retries: Retries,
     commands: Commands,
@@ -200,6 +203,7 @@ impl Leader {
             named: NamedRequests::default(),
             drains: Drains::default(),
             recent_purges: Vec::new(),
+            resizing: Resizing::default(),
             rotation: Rotation::default(),
             retries: Retries::default(),
             commands: Commands::default(),
@@ -275,6 +279,7 @@ impl Leader {
             || !self.commands.is_empty()
             || self.questions.wants_ticks()
             || self.left_unused
+            || self.is_resizing()
             || self.is_closed()
             || (queue.head().is_some() && (queue.has_room() || self.is_wanted_elsewhere()))
             || self.has_for_links()
@@ -427,7 +432,7 @@ impl Leader {
         self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
         self.note_usage(log);
-        self.request(cluster.now)
+        self.request(cluster.now).or_else(|| self.resize_request(log))
     }
 
     /// Keeps a message that must not be sent without a lease.

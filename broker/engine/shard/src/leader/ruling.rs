@@ -45,6 +45,9 @@ impl Leader {
         } else if self.rules.expires != rules.expires {
             self.usage.touch(log.clock.now);
         }
+        if self.rules.partition != rules.partition {
+            self.restart_resizing(log);
+        }
         self.rules = Arc::clone(rules);
         self.traces.turn_on(rules.traced);
         self.moves.has_origins = rules.format_3;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_queue_messages::QueueMessage;
+use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::Action;
 use warren_replication::types::{Damage, Process};
 
@@ -116,8 +116,11 @@ impl LocalQueue {
         let mut here = Vec::new();
         let mut kept = Vec::new();
         let messages = &mut turn.effects.messages;
-        let queue = self.queue;
-        let say = |to: Process, message| {
+        let (queue, count) = (self.queue, self.rules.partition.count);
+        let say = |to: Process, mut message| {
+            if let ToEntry::Refused { partitions, .. } = &mut message {
+                *partitions = count;
+            }
             if released && needs_lease(&message) {
                 // It is sent if this leader continues after all (§6.5).
                 kept.push((to.node, message));

@@ -18,6 +18,7 @@ impl LocalQueue {
     pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
         let QueueInfo { assignment, handover, witnesses, auto_delete, rules, .. } = info;
         self.auto_delete = auto_delete && !rules.standby;
+        let has_grown = rules.partition.count > self.rules.partition.count;
         self.rules = rules;
         let before = self.assignment.replace(Arc::clone(&assignment));
         let me = turn.cluster.me;
@@ -32,6 +33,9 @@ impl LocalQueue {
             if let Some(client) = &mut self.client {
                 client.failed_over(&mut turn.effects.replies);
             }
+        }
+        if let Some(client) = self.client.as_mut().filter(|_| has_grown) {
+            client.resend_publishes(turn.cluster.settings);
         }
         for (epoch, _) in witnesses.into_iter().filter(|(_, members)| members.contains(&member)) {
             if let Some(next) = self.copy.as_ref().and_then(|copy| copy.replica.end_before(epoch)) {

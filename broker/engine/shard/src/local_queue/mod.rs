@@ -23,7 +23,7 @@ use warren_replication::types::{
 };
 
 use crate::bodies::Budget;
-use crate::client::QueueClient;
+use crate::client::{ClientRequest, QueueClient};
 use crate::cluster_view::ClusterView;
 use crate::handover::Handover;
 use crate::leader::{Leader, Log};
@@ -171,6 +171,10 @@ impl LocalQueue {
         }
     }
 
+    pub(crate) fn is_partition(&self) -> bool {
+        self.rules.partition.is_partitioned()
+    }
+
     pub(crate) fn is_leading(&self) -> bool {
         self.leading.is_some()
     }
@@ -181,6 +185,10 @@ impl LocalQueue {
             Some(Leading::Stream(stream)) => Some(stream),
             _ => None,
         }
+    }
+
+    pub(crate) fn client(&self) -> Option<&QueueClient> {
+        self.client.as_deref()
     }
 
     pub(crate) fn client_mut(&mut self) -> Option<&mut QueueClient> {
@@ -277,12 +285,13 @@ impl LocalQueue {
     }
 
     /// Handles a request of a channel of this node.
-    pub(crate) fn local(&mut self, mut local: Local, turn: &mut Turn<'_>) {
-        if let (Local::Publish { session, messages }, true) = (&mut local, self.rules.format_3) {
+    pub(crate) fn request(&mut self, mut request: ClientRequest, turn: &mut Turn<'_>) {
+        if let (ClientRequest::Local(Local::Publish { session, messages }), true) = (&mut request, self.rules.format_3)
+        {
             turn.cluster.settings.bare.seal(messages, session.kind != SessionKind::Client);
         }
         let client = self.client_made(turn);
-        client.local(turn.cluster.now, local);
+        client.request(turn.cluster.now, request);
     }
 
     /// Handles a message of another node.
@@ -317,6 +326,12 @@ impl LocalQueue {
     /// lease of its own. With a lease the node knows every epoch whose leader may have started to
     /// deliver, so old deliveries reach nobody.
     fn entry_message(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
+        // The messages may belong to partitions that this node does not know yet. It repeats them when it does (§6.12).
+        if matches!(message, ToEntry::Refused { partitions, .. } if partitions > self.rules.partition.count)
+            && !mutation::on(Mutation::NackMisrouted)
+        {
+            return;
+        }
         let unleased = needs_lease(&message) && !turn.cluster.leased() && !mutation::on(Mutation::HandOutUnleased);
         if !self.parked.is_empty() || unleased {
             self.parked.push_back(message);

@@ -27,26 +27,26 @@ impl Shard {
                 local.rest();
             }
             // A queue that has just become quiet gets one more tick.
-            self.with(now, queue, effects, LocalQueue::tick);
+            self.with(queue, effects, LocalQueue::tick);
         }
         for queue in self.alarms.due(now, TICKED) {
             if let Some(local) = self.queues.get_mut(&queue) {
                 local.alarm = None;
-                self.with(now, queue, effects, LocalQueue::tick);
+                self.with(queue, effects, LocalQueue::tick);
             }
         }
         self.lull(now, effects);
     }
 
     fn lull(&mut self, now: Moment, effects: &mut Effects) {
-        let idle = |since: Moment| now.micros_since(since) >= self.settings.sleep_after;
+        let idle = |since: Moment| now.micros_since(since) >= self.cluster.settings.sleep_after;
         let mut settled = Vec::new();
         for _ in 0..self.awake.len().min(LULLED) {
             let Some((_, queue)) = self.awake.pop_front_if(|(since, _)| idle(*since)) else { break };
             let Some(local) = self.queues.get_mut(&queue) else { continue };
             if !local.touched && !local.ticking && local.used.is_some_and(idle) {
                 if !local.copy().is_some_and(|copy| copy.replica.has_settled_log()) {
-                    local.sleep(self.me, now);
+                    local.sleep(self.cluster.me, now);
                     continue;
                 }
                 settled.push(queue);
@@ -54,7 +54,7 @@ impl Shard {
             self.awake.push_back((now, queue));
         }
         for queue in settled {
-            self.with(now, queue, effects, |local, turn| local.step(Event::Idle, turn));
+            self.with(queue, effects, |local, turn| local.step(Event::Idle, turn));
         }
     }
 

@@ -7,6 +7,9 @@ use warren_replication::reserved::Reservation;
 use warren_replication::types::{Confirm, Offset, QueueId, Session};
 
 /// A channel's request to one queue.
+///
+/// Requests about a delivery go to the ID that the delivery names, which may be that of a partition. A partitioned
+/// queue refuses consumers with credit, has no named producers, and reports no offsets in confirms.
 #[derive(Clone, Debug)]
 pub enum Local {
     /// Publishes of one session, in order of their sequence numbers.
@@ -123,7 +126,7 @@ pub enum ToChannel {
     Missed(QueueId, Vec<(u64, u64)>),
     /// A delivery for a consumer.
     Deliver {
-        /// The queue, needed for the acknowledgement.
+        /// The queue or partition, needed for the acknowledgement.
         queue: QueueId,
         /// The consumer's number in this process.
         consumer: u64,
@@ -189,7 +192,7 @@ pub enum ToChannel {
     Got {
         /// The get's number.
         get: u64,
-        /// The queue.
+        /// The queue or partition, needed for the acknowledgement.
         queue: QueueId,
         /// The delivery count, as in `Deliver`.
         count: Option<u32>,

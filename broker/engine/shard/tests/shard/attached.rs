@@ -78,19 +78,7 @@ fn elected(nth: u64) -> Input {
 
 fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {
     let (key, tag) = (key(number), Bytes::new());
-    let spec = ConsumerSpec {
-        key,
-        tag,
-        prefetch: 0,
-        no_ack,
-        exclusive: false,
-        priority: 0,
-        reading: None,
-        site: None,
-        standing: Default::default(),
-        share: None,
-        flow: None,
-    };
+    let spec = ConsumerSpec { tag, no_ack, ..ConsumerSpec::new(key) };
     Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover })
 }
 

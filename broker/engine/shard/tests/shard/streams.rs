@@ -149,17 +149,10 @@ impl Node {
 
     fn consume(&mut self, number: u64, from: ReadFrom, prefetch: u32) {
         let spec = ConsumerSpec {
-            key: key(number),
-            tag: Bytes::new(),
             prefetch,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
+
             reading: Some(Reading { from, unacked: 0, filter: None }),
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: None,
+            ..ConsumerSpec::new(key(number))
         };
         self.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
     }
@@ -282,17 +275,10 @@ fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
         }
     }
     let spec = ConsumerSpec {
-        key: key(1),
-        tag: Bytes::new(),
         prefetch: 10,
-        no_ack: false,
-        exclusive: false,
-        priority: 0,
+
         reading: Some(Reading { from: ReadFrom::First, unacked: 0, filter: None }),
-        site: None,
-        standing: Default::default(),
-        share: None,
-        flow: None,
+        ..ConsumerSpec::new(key(1))
     };
     node.turns(vec![
         Input::Persisted(effects.ticket),

@@ -9,6 +9,7 @@ import { cluster } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table } from '../lib/list.js';
 import { fetchFrom, publish } from '../lib/messages.js';
+import { partitionTable } from '../lib/partitions.js';
 import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
 import { may, readOnly } from '../lib/who.js';
@@ -248,26 +249,30 @@ const move = (vhost, one) =>
 /** @param {string} where @param {string} name @param {any} one @param {string[]} down */
 function replicaSection(where, name, one, down) {
   const all = replicas(one, down);
+  /** @type {any[]} */
+  const parts = one.partitions ?? [one];
+  const title = one.partitions ? 'Partitions' : 'Replicas';
   const act = (/** @type {string} */ action, /** @type {string} */ done) =>
     dialog.run(() => ask('POST', `${where}/actions`, { body: { action } }), done);
-  const waits = Object.values(one.lagging ?? {}).some((/** @type {any} */ mirror) => mirror.state === 'unsynchronised');
-  const tone = { 'in sync': 'well', trailing: 'warn', 'out of sync': 'warn', down: 'bad' };
+  const lagging = parts.flatMap((part) => Object.values(part.lagging ?? {}));
+  const waits = lagging.some((/** @type {any} */ mirror) => mirror.state === 'unsynchronised');
   // Reasons that concern a single replica appear in the table instead.
   const more = one.why.split('; ').filter((/** @type {string} */ why) => why && !/ is not in sync: /.test(why));
   const takeovers = [...(one.unclean_before ?? []), one.unclean].filter(Boolean);
   return h(
     'section',
-    { 'aria-label': 'Replicas' },
+    { 'aria-label': title },
     h(
       'div',
       { class: 'heading' },
-      h('h2', null, 'Replicas'),
-      h('span', { class: 'none' }, `${one.in_sync.length} of ${all.length} in sync · epoch ${number(one.epoch)}`),
+      h('h2', null, title),
+      !one.partitions &&
+        h('span', { class: 'none' }, `${one.in_sync.length} of ${all.length} in sync · epoch ${number(one.epoch)}`),
       may.administrate() &&
         waits &&
         h('button', { onclick: () => act('sync', 'Synchronization started') }, 'Synchronize'),
       may.administrate() &&
-        !one.leader &&
+        parts.some((part) => !part.leader) &&
         h('button', { class: 'risky', onclick: () => elect(where, name) }, 'Force election…'),
     ),
     more.length > 0 && h('p', { class: 'card' }, more.join('; ')),
@@ -280,32 +285,7 @@ function replicaSection(where, name, one, down) {
         may.administrate() &&
           h('button', { onclick: () => act('acknowledge', 'Warning acknowledged') }, 'Acknowledge warning'),
       ),
-    table(
-      'Replicas',
-      [
-        { name: 'Node', small: true, show: (replica) => h('a', { href: to(['node', replica.node]) }, replica.node) },
-        { name: 'Role', small: true, show: (replica) => replica.role },
-        {
-          name: 'State',
-          small: true,
-          show: (replica) =>
-            h('span', { class: `tag ${tone[/** @type {keyof typeof tone} */ (replica.state)]}` }, replica.state),
-        },
-        {
-          name: 'Details',
-          small: true,
-          text: true,
-          show: (replica) => [
-            replica.detail,
-            replica.progress > 0 &&
-              h('progress', { value: replica.progress, 'aria-label': 'Synchronization progress' }),
-            replica.advice && h('p', null, h('b', null, replica.advice)),
-          ],
-        },
-      ],
-      all,
-      'No replicas.',
-    ),
+    one.partitions ? partitionTable(one.partitions) : replicaTable(all),
     (one.leaving ?? []).length > 0 &&
       h(
         'p',
@@ -314,6 +294,37 @@ function replicaSection(where, name, one, down) {
       ),
   );
 }
+
+const tone = { 'in sync': 'well', trailing: 'warn', 'out of sync': 'warn', down: 'bad' };
+
+/** @param {import('../lib/replicas.js').Replica[]} all */
+const replicaTable = (all) =>
+  table(
+    'Replicas',
+    [
+      { name: 'Node', small: true, show: (replica) => h('a', { href: to(['node', replica.node]) }, replica.node) },
+      { name: 'Role', small: true, show: (replica) => replica.role },
+      {
+        name: 'State',
+        small: true,
+        show: (replica) =>
+          h('span', { class: `tag ${tone[/** @type {keyof typeof tone} */ (replica.state)]}` }, replica.state),
+      },
+      {
+        name: 'Details',
+        small: true,
+        text: true,
+        show: (replica) => [
+          replica.detail,
+          replica.progress > 0 &&
+            h('progress', { value: replica.progress, 'aria-label': 'Synchronization progress' }),
+          replica.advice && h('p', null, h('b', null, replica.advice)),
+        ],
+      },
+    ],
+    all,
+    'No replicas.',
+  );
 
 /** @param {string} where @param {string} name */
 const elect = (where, name) =>

@@ -21,6 +21,7 @@ export const ARGUMENTS = [
   ['x-dead-letter-routing-key', 'Routing key for dead-lettered messages'],
   ['x-max-priority', 'Highest supported message priority, up to 255'],
   ['x-single-active-consumer', 'If true, messages are delivered to one consumer at a time'],
+  ['x-partitions', 'Number of partitions, up to 256; their leaders are spread over the nodes'],
   ['x-delivery-limit', 'Number of redeliveries before a message is dropped or dead-lettered'],
   ['x-consumer-timeout', 'Milliseconds within which a consumer must acknowledge a delivery'],
   ['x-dead-letter-strategy', 'For quorum queues: at-least-once keeps dead letters that have no route'],
@@ -50,7 +51,7 @@ export const COLUMNS = [
     sort: 'leader',
     hint: 'Large dot: leader. Filled dot: in sync. Hollow dot: out of sync.',
     small: true,
-    show: replicaDots,
+    show: (row) => (row.partitions ? count(row.partitions.length, 'partition') : replicaDots(row)),
   },
   {
     name: 'State',

@@ -1,7 +1,7 @@
 //! Keeps clients from changing a standby site.
 
 use axum::http::request::Parts;
-use warren_broker::standby::is_passive;
+use warren_catalog::standby::is_passive;
 
 use crate::error::ApiError;
 use crate::state::Api;

@@ -5,9 +5,9 @@ use axum::body::Bytes;
 use axum::extract::{Path, State as Shared};
 use axum::http::StatusCode;
 use warren_broker::ports::ProposalError;
-use warren_catalog::{Command, Refusal, State};
+use warren_catalog::{Command, Queue, Refusal, State};
 use warren_http_client::model::QueueAction;
-use warren_replication::types::Process;
+use warren_replication::types::{Process, QueueId};
 
 use crate::auth::User;
 use crate::error::ApiError;
@@ -23,22 +23,36 @@ pub(crate) async fn act(
 ) -> Result<StatusCode, ApiError> {
     let QueueAction { action } = parse_json(&bytes)?;
     let live = api.cluster.live();
-    let command = command(&api.cluster.catalog(), &vhost, &name, &action, live)?;
-    if let Some(command) = command {
+    let commands = commands(&api.cluster.catalog(), &vhost, &name, &action, &live)?;
+    for command in commands {
         api.cluster.propose(&user.name, command).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The catalog command for an action; `None` if there is nothing to do.
-fn command(
+/// The catalog commands for an action, one for each partition that it concerns.
+fn commands(
     catalog: &State,
     vhost: &str,
     name: &str,
     action: &str,
+    live: &[Process],
+) -> Result<Vec<Command>, ApiError> {
+    let (id, _) = catalog.queue_named(vhost, name).map_err(|refusal: Refusal| ProposalError::Refused(refusal))?;
+    // If none is down, the catalog explains why it refuses the election.
+    let skips_led = action == "elect" && catalog.partitions(id).any(|(_, queue)| queue.assignment.leader.is_none());
+    let concerned = catalog.partitions(id).filter(|(_, queue)| !skips_led || queue.assignment.leader.is_none());
+    concerned.filter_map(|(id, queue)| command(catalog, id, queue, action, live.to_vec()).transpose()).collect()
+}
+
+/// The catalog command for an action; `None` if there is nothing to do.
+fn command(
+    catalog: &State,
+    id: QueueId,
+    queue: &Queue,
+    action: &str,
     live: Vec<Process>,
 ) -> Result<Option<Command>, ApiError> {
-    let (id, queue) = catalog.queue_named(vhost, name).map_err(|refusal: Refusal| ProposalError::Refused(refusal))?;
     let synchronize = |on| Command::Synchronize { queue: id, on, live };
     match action {
         "sync" => return Ok(Some(synchronize(true))),

@@ -105,6 +105,7 @@ fn move_rows<'a>(
         Some(MoveRow {
             queue: queue.name.clone(),
             vhost: queue.vhost.clone(),
+            partition: catalog.partition_number(step.queue),
             from: node_name(catalog, leader),
             to: node_name(catalog, step.leader.unwrap_or(leader)),
             add: names(&step.add),

@@ -23,7 +23,9 @@ pub(crate) async fn leaderless(
     let (pattern, live) = (Pattern::new(pattern), api.cluster.live());
     let catalog = api.cluster.catalog();
     // Without a majority, the catalog still names the failed leader.
-    let is_down = |queue: &&Queue| queue.assignment.leader.is_none_or(|leader| !live.contains(&leader));
+    let is_down = |queue: &Queue| queue.assignment.leader.is_none_or(|leader| !live.contains(&leader));
+    let down =
+        catalog.whole_queues().filter(|(id, _)| catalog.partitions(*id).any(|(_, partition)| is_down(partition)));
     let is_meant = |queue: &&Queue| {
         queue.kind() == QueueType::Quorum
             && path.get("vhost").is_none_or(|vhost| *vhost == queue.vhost)
@@ -34,8 +36,7 @@ pub(crate) async fn leaderless(
         let readable = queue.resource().to_string();
         json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": "quorum" })
     };
-    let queues: Vec<Value> =
-        catalog.queues().map(|(_, queue)| queue).filter(is_down).filter(is_meant).map(row).collect();
+    let queues: Vec<Value> = down.map(|(_, queue)| queue).filter(is_meant).map(row).collect();
     Ok(match queues.is_empty() {
         true => ok().into_response(),
         false => failed("some quorum queues have no leader", json!({ "queues": queues })),

@@ -1,6 +1,8 @@
 //! Which queues and links need an operator's attention. Queues are known from the catalog alone, so that a
 //! page can ask often.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use axum::extract::State as Shared;
 use serde::Serialize;
@@ -70,7 +72,9 @@ pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Degraded>
 fn queues(api: &Api, user: &User) -> UnwellQueues {
     let catalog = api.cluster.catalog();
     let mut unwell = UnwellQueues::default();
-    for (_, queue) in catalog.queues() {
+    // A partitioned queue is listed once in each category that applies to any of its partitions.
+    let mut listed = BTreeSet::new();
+    for (id, queue) in catalog.queues() {
         let assignment = &queue.assignment;
         let has_copy = |node| assignment.isr.iter().chain(&assignment.trailing).any(|member| member.node == node);
         let is_behind = !assignment.replicas.iter().all(|node| has_copy(*node));
@@ -79,14 +83,16 @@ fn queues(api: &Api, user: &User) -> UnwellQueues {
         if !(assignment.leader.is_none() || is_short || is_behind || is_unclean) || !user.sees(&catalog, &queue.vhost) {
             continue;
         }
-        match assignment.leader {
-            None => unwell.down.add(queue),
-            Some(_) if is_short => unwell.short.add(queue),
-            Some(_) if is_behind => unwell.behind.add(queue),
-            Some(_) => {}
-        }
-        if is_unclean {
-            unwell.unclean.add(queue);
+        let categories = [
+            (assignment.leader.is_none(), &mut unwell.down),
+            (assignment.leader.is_some() && is_short, &mut unwell.short),
+            (assignment.leader.is_some() && !is_short && is_behind, &mut unwell.behind),
+            (is_unclean, &mut unwell.unclean),
+        ];
+        for (category, (applies, queues)) in categories.into_iter().enumerate() {
+            if applies && listed.insert((id.base(), category)) {
+                queues.add(queue);
+            }
         }
     }
     unwell

@@ -89,7 +89,8 @@ impl Among {
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
             let (queue, vhost) = place(&catalog, step.queue)?;
             let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
-            Some((step, MoveRow { queue, vhost, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
+            let partition = catalog.partition_number(step.queue);
+            Some((step, MoveRow { queue, vhost, partition, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
         });
         let moves = moves.filter(|(_, row)| user.sees(&catalog, &row.vhost));
         moves.filter(|(_, row)| self.vhost.as_ref().is_none_or(|vhost| *vhost == row.vhost)).collect()

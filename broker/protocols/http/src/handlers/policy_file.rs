@@ -8,8 +8,9 @@ use axum::extract::{Query, State as Shared};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
-use warren_broker::{sites, standby};
+use warren_broker::sites;
 use warren_catalog::policies::Policies;
+use warren_catalog::standby;
 use warren_catalog::{Command, Node};
 use warren_http_client::model::{
     Explanation, HealthView, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText,

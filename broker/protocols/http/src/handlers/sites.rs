@@ -37,7 +37,7 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
             });
         }
     }
-    let seen = catalog.queues().filter(|(_, queue)| user.sees(&catalog, &queue.vhost));
+    let seen = catalog.whole_queues().filter(|(_, queue)| user.sees(&catalog, &queue.vhost));
     let queues: Vec<QueueRow> = seen.map(|(id, queue)| queues::row(&catalog, id, queue, &responses)).collect();
     // A site that no policy names any more may still have messages reserved for it.
     for (queue, share) in queues.iter().flat_map(|queue| queue.sites.iter().map(move |share| (queue, share))) {
@@ -57,7 +57,7 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
         };
         row.inbound = links.iter().filter(from_there).cloned().collect();
         let for_them = catalog
-            .queues()
+            .whole_queues()
             .filter(|(_, queue)| queue.vhost == row.vhost && sites::site_of(queue) == Some(row.site.as_str()));
         row.outbound = for_them
             .map(|(id, queue)| {

@@ -83,7 +83,7 @@ async fn every_metric_of_the_alerts_and_dashboards_exists() {
     let queue = served.queue("orders");
     let lag = warren_replication::types::Lag { messages: 1, bytes: 1, micros: 1 };
     served.cluster.set_statuses(vec![QueueStatus { lags: vec![(fake::process().node, lag)], ..fake::status(queue) }]);
-    let standby = Command::SetParameter { key: warren_broker::standby::key(), value: r#"{"role": "standby"}"#.into() };
+    let standby = Command::SetParameter { key: warren_catalog::standby::key(), value: r#"{"role": "standby"}"#.into() };
     for command in [Command::RaiseVersion { to: warren_catalog::VERSION }, standby] {
         warren_broker::ports::CatalogAccess::propose(&*served.cluster, "boss", command).await.unwrap();
     }

@@ -2,7 +2,7 @@
 
 use warren_shard::step::{Discard, QueueStatus};
 
-use super::{CounterFamily, Gauges, Metrics, QUEUES, Registry, gauge};
+use super::{CounterFamily, Gauges, Metrics, QUEUES, Registry, gauge, queue_labels};
 
 /// `led` are the queues that the node leads.
 pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
@@ -15,8 +15,7 @@ pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&Queue
     let affected = led.iter().filter(|status| status.deferred > 0 || status.totals.discarded.iter().any(|n| *n > 0));
     let catalog = service.cluster.catalog();
     for status in affected.take(QUEUES) {
-        let Some(queue) = catalog.queue(status.queue) else { continue };
-        let labels = vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())];
+        let Some(labels) = queue_labels(&catalog, status.queue) else { continue };
         deferred.get_or_create(&labels).set(i64::try_from(status.deferred).unwrap_or(i64::MAX));
         for (why, count) in Discard::ALL.into_iter().zip(status.totals.discarded).filter(|(_, count)| *count > 0) {
             of_queues.get_or_create(&labels.iter().cloned().chain([reason(why)]).collect()).inc_by(count);

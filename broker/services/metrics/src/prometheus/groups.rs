@@ -2,14 +2,13 @@
 
 use warren_shard::step::QueueStatus;
 
-use super::{Gauges, Metrics, QUEUES, Registry, gauge};
+use super::{Gauges, Metrics, QUEUES, Registry, gauge, queue_labels};
 
 /// `led` are the queues that the node leads.
 pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
     let (of_queues, catalog) = (Gauges::default(), service.cluster.catalog());
     for status in led.iter().filter(|status| status.groups > 0).take(QUEUES) {
-        let Some(queue) = catalog.queue(status.queue) else { continue };
-        let labels = vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())];
+        let Some(labels) = queue_labels(&catalog, status.queue) else { continue };
         of_queues.get_or_create(&labels).inc_by(i64::try_from(status.groups).unwrap_or(i64::MAX));
     }
     let help = "Message groups with ready or unacknowledged messages";

@@ -18,7 +18,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use warren_broker::counters::Counters;
 use warren_broker::descriptors;
+use warren_catalog::State;
 use warren_http_client::model::StandbyLag;
+use warren_replication::types::QueueId;
 use warren_service::{NodeStats, node_name};
 use warren_shard::step::{QueueStatus, Totals};
 use warren_store::{COMMIT_BOUNDS, CommitStats};
@@ -73,6 +75,13 @@ fn largest(statuses: &[QueueStatus]) -> Vec<&QueueStatus> {
     let mut led: Vec<&QueueStatus> = statuses.iter().filter(|status| status.leading).collect();
     led.sort_by(|a, b| b.ready.cmp(&a.ready).then(a.queue.cmp(&b.queue)));
     led
+}
+
+/// The labels of a queue's series. Each partition has its own, because different nodes report them.
+fn queue_labels(catalog: &State, id: QueueId) -> Option<Labels> {
+    let queue = catalog.queue(id)?;
+    let partition = catalog.partition_number(id).map(|number| ("partition", number.to_string()));
+    Some([("vhost", queue.vhost.clone()), ("queue", queue.name.clone())].into_iter().chain(partition).collect())
 }
 
 fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
@@ -234,13 +243,13 @@ fn queues(registry: &mut Registry, service: &Metrics, statuses: &[QueueStatus], 
     let damaged_entry = Gauges::default();
     let catalog = service.cluster.catalog();
     for (id, damage) in damaged.iter().take(QUEUES) {
-        let Some(queue) = catalog.queue(*id) else { continue };
-        let labels = vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())];
+        let Some(labels) = queue_labels(&catalog, *id) else { continue };
         damaged_entry.get_or_create(&labels).set(i64::try_from(damage.entry.0).unwrap_or(i64::MAX));
     }
     for status in led.iter().take(QUEUES) {
-        let Some(queue) = catalog.queue(status.queue) else { continue };
-        let labels = vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())];
+        let Some((queue, labels)) = catalog.queue(status.queue).zip(queue_labels(&catalog, status.queue)) else {
+            continue;
+        };
         for (node, lag) in &status.lags {
             let backup = node_name(&catalog, *node);
             let labels: Labels = labels.iter().cloned().chain([("backup", backup)]).collect();

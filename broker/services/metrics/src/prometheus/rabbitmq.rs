@@ -410,8 +410,8 @@ fn queues(metrics: &mut Writer<'_>, service: &Metrics, led: &[&QueueStatus]) {
     let scope = metrics.scope;
     let catalog = service.cluster.catalog();
     let labels = |status: &QueueStatus| -> Option<Labels> {
-        let queue = catalog.queue(status.queue).filter(|queue| scope.wants_vhost(&queue.vhost))?;
-        Some(vec![("vhost", queue.vhost.clone()), ("queue", queue.name.clone())])
+        catalog.queue(status.queue).filter(|queue| scope.wants_vhost(&queue.vhost))?;
+        super::queue_labels(&catalog, status.queue)
     };
     let epoch = |status: &QueueStatus| catalog.queue(status.queue).map_or(0, |queue| queue.assignment.epoch.0);
     let leaders = "Leader epoch of queues";

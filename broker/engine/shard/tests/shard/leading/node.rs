@@ -116,19 +116,7 @@ impl Node {
 
     pub(super) fn consume(&mut self, number: u64) -> Vec<ToChannel> {
         let (key, tag) = (key(number), Bytes::new());
-        let spec = ConsumerSpec {
-            key,
-            tag,
-            prefetch: 0,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: None,
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: None,
-        };
+        let spec = ConsumerSpec { tag, ..ConsumerSpec::new(key) };
         self.say([Local::Consume { spec, cancel_on_failover: false }])
     }
 
@@ -166,19 +154,7 @@ impl Node {
 
     pub(super) fn peer_claims(&mut self, epoch: u64) {
         let key = ConsumerKey { process: PEER, ..key(1) };
-        let spec = ConsumerSpec {
-            key,
-            tag: Bytes::new(),
-            prefetch: 0,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: None,
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: None,
-        };
+        let spec = ConsumerSpec { ..ConsumerSpec::new(key) };
         let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];
         self.turn([Input::Peer { from: PEER, messages }]);

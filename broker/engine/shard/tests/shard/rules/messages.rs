@@ -89,19 +89,7 @@ fn what_lives_for_no_time_reaches_only_those_who_wait() {
     let mut node = Node::new(Rules { message_ttl: Some(0), ..Rules::default() });
     node.publish_all(&["nobody's"]);
     assert_eq!(node.body(), "-");
-    let spec = ConsumerSpec {
-        key: node.key(),
-        tag: Bytes::new(),
-        prefetch: 1,
-        no_ack: false,
-        exclusive: false,
-        priority: 0,
-        reading: None,
-        site: None,
-        standing: Default::default(),
-        share: None,
-        flow: None,
-    };
+    let spec = ConsumerSpec { prefetch: 1, ..ConsumerSpec::new(node.key()) };
     node.say(Local::Consume { spec, cancel_on_failover: false });
     let heard = node.publish("somebody's", &plain());
     assert!(heard.iter().any(|event| matches!(event, ToChannel::Deliver { .. })), "{heard:?}");

@@ -183,19 +183,7 @@ impl Node {
 
     fn consume_with(&mut self, change: impl FnOnce(&mut ConsumerSpec)) -> ConsumerKey {
         let key = self.key();
-        let mut spec = ConsumerSpec {
-            key,
-            tag: Bytes::new(),
-            prefetch: 0,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: None,
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: None,
-        };
+        let mut spec = ConsumerSpec { ..ConsumerSpec::new(key) };
         change(&mut spec);
         self.say(Local::Consume { spec, cancel_on_failover: false });
         key

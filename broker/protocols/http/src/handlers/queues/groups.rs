@@ -39,7 +39,7 @@ fn parts(api: &Api, user: &User, vhost: &str, name: &str) -> Result<Vec<(QueueId
     if queue.kind() == warren_policy::QueueType::Stream {
         return Ok(Vec::new());
     }
-    Ok(vec![(id, queue.assignment.leader.map(|leader| leader.node))])
+    Ok(catalog.partitions(id).map(|(id, part)| (id, part.assignment.leader.map(|leader| leader.node))).collect())
 }
 
 /// The groups of each part that this node leads.

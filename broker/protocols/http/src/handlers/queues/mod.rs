@@ -2,12 +2,13 @@
 //! node reports the queues that it leads at [`LOCAL`]; the node that handles a request merges these
 //! reports. For one page it asks only for the queues on that page.
 //!
-//! - `row.rs`: a queue with Warren's own fields; `rabbitmq.rs`: RabbitMQ's fields
+//! - `row.rs`: a queue with Warren's own fields; `rabbitmq.rs`: RabbitMQ's fields; `partitions.rs`: sums
 //! - `reports.rs`: the reports of leaders; `change.rs`: declares, deletes and purges queues
 //! - `groups.rs`: the deepest and the oldest message groups
 
 pub(crate) mod change;
 pub(crate) mod groups;
+mod partitions;
 mod rabbitmq;
 pub(crate) mod reports;
 mod row;
@@ -24,7 +25,7 @@ use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_definitions::policies::PolicyIndex;
-use warren_http_client::model::{LocalQueue, LocalQueues};
+use warren_http_client::model::LocalQueues;
 use warren_metrics::history::{self, Samples, Span};
 use warren_replication::types::{Process, QueueId};
 use warren_service::node_name;
@@ -76,6 +77,11 @@ struct Shown {
 
 impl Shown {
     async fn new(api: &Api, user: &User, only: Option<&[QueueId]>, detail: Detail) -> Self {
+        let only: Option<Vec<QueueId>> = only.map(|only| {
+            let catalog = api.cluster.catalog();
+            only.iter().flat_map(|queue| catalog.partitions(*queue)).map(|(id, _)| id).collect()
+        });
+        let only = only.as_deref();
         let responses = match detail.no_stats && !detail.totals {
             true => Arc::default(),
             false => ask_led(api, &user.authorization, only).await,
@@ -92,7 +98,10 @@ impl Shown {
     fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
         let down = self.responses.iter().filter(|(_, responses)| responses.is_err());
         let down: BTreeSet<String> = down.map(|(node, _)| node_name(catalog, *node)).collect();
-        let row = row::unserved(row(catalog, id, queue, &self.responses), &self.copies, self.outage.as_deref(), &down);
+        let rows = catalog.partitions(id).map(|(id, partition)| {
+            row::unserved(row(catalog, id, partition, &self.responses), &self.copies, self.outage.as_deref(), &down)
+        });
+        let Some(row) = partitions::combine_rows(catalog, id, rows.collect()) else { return Map::new() };
         let mut shown = rabbitmq::declared(catalog, queue, &row, &self.live, &self.policies);
         if self.detail.no_stats {
             let keep = ["type", "durable", "auto_delete", "exclusive", "arguments", "node", "policy", "slave_nodes"];
@@ -111,9 +120,10 @@ impl Shown {
             }
             return shown;
         }
-        let local =
-            queue.assignment.leader.and_then(|leader| self.responses.get(&leader.node)?.as_ref().ok()?.get(&id.0));
-        shown.extend(rabbitmq::counts(&row, local.unwrap_or(&LocalQueue::default())));
+        let reports = catalog.partitions(id).filter_map(|(id, partition)| {
+            self.responses.get(&partition.assignment.leader?.node)?.as_ref().ok()?.get(&id.0)
+        });
+        shown.extend(rabbitmq::counts(&row, &partitions::combine_reports(reports)));
         // Text and numbers can always be written as JSON.
         extend(&mut shown, serde_json::to_value(&row).unwrap_or_default());
         shown
@@ -212,7 +222,10 @@ async fn on_page(
         };
         let path = format!("{LOCAL}?measure={key}");
         let responses = api.peers.get_all(&user.authorization, &path, measured_here(api, measure)).await;
-        let measures: Measures = responses.into_values().filter_map(Result::ok).flatten().collect();
+        let mut measures = Measures::new();
+        for (id, value) in responses.into_values().filter_map(Result::ok).flatten() {
+            *measures.entry(QueueId(id).base().0).or_default() += value;
+        }
         let of = |id: &QueueId| measures.get(&id.0).copied().unwrap_or_default();
         ids.sort_by(|a, b| of(a).partial_cmp(&of(b)).unwrap_or(Ordering::Equal));
     } else if list.sort.as_deref() == Some("name") {
@@ -268,8 +281,18 @@ fn named(catalog: &State, vhost: Option<&String>, name: &str) -> Vec<QueueId> {
     found
 }
 
-/// Asks a queue's leader for samples of its counters.
+/// Samples of a queue's counters, over all its partitions.
 async fn samples(api: &Api, user: &User, queue: QueueId, span: Span) -> Samples {
+    let ids: Vec<QueueId> = api.cluster.catalog().partitions(queue).map(|(id, _)| id).collect();
+    let mut all = Vec::with_capacity(ids.len());
+    for id in ids {
+        all.push(samples_of_partition(api, user, id, span).await);
+    }
+    partitions::combine_samples(all)
+}
+
+/// Asks a partition's leader for samples of its counters.
+async fn samples_of_partition(api: &Api, user: &User, queue: QueueId, span: Span) -> Samples {
     let leader = api.cluster.catalog().queue(queue).and_then(|queue| queue.assignment.leader);
     let Some(leader) = leader else { return Samples::new() };
     let path = format!("{LOCAL}?samples={}&samples_age={}&samples_incr={}", queue.0, span.age, span.incr);

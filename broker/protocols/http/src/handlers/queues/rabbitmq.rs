@@ -7,7 +7,7 @@ use warren_definitions::policies::PolicyIndex;
 use warren_http_client::model::{LocalQueue, QueueRow, QueueStats};
 use warren_metrics::Sampler;
 use warren_policy::{Placement, QueueType};
-use warren_replication::types::{NodeId, Process};
+use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::QueueStatus;
 
 use crate::handlers::stats::counted;
@@ -35,7 +35,7 @@ pub(crate) fn declared(
     say("policy", policy.name.into());
     say("operator_policy", policy.operator.into());
     say("effective_policy_definition", Value::Object(policy.definition));
-    if let Some(key) = catalog.policies().message_groups(queue) {
+    if let Some(key) = catalog.message_groups(QueueId(row.id)) {
         say("message_group_key", key.to_string().into());
     }
     if kind == QueueType::Classic {

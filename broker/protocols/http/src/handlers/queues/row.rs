@@ -149,6 +149,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
         bytes: local.bytes,
         rates: local.rates,
         sites: local.sites.clone(),
+        partitions: Vec::new(),
     }
 }
 

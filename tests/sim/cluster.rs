@@ -10,22 +10,31 @@ use warren_queue::{Reason, Rules};
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Boot, Clock, Incarnation, Moment, NodeId, Offset, Process, QueueId};
-use warren_shard::step::{Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, Transfers};
+use warren_shard::step::{
+    Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, ToChannel, Transfers,
+};
 use warren_shard::{Settings, Shard};
 
-use super::clients::Client;
-use super::program::{NODE_OF, Program};
 use crate::catalog::{Catalog, command};
 use crate::disk::Disk;
 use crate::rng::Rng;
 
-const QUEUE: QueueId = QueueId(1);
-const NODES: usize = 3;
-const MS: u64 = 1_000;
+pub(crate) const QUEUE: QueueId = QueueId(1);
+pub(crate) const NODES: usize = 3;
+pub(crate) const MS: u64 = 1_000;
 /// How long it takes until a crash is noticed.
 const DETECTION: u64 = 300 * MS;
 /// The interval between ticks shortly after any activity, and otherwise.
 const TICKS: [u64; 2] = [100 * MS, 2_000 * MS];
+
+/// Requests of a node's clients, each with its queue or partition.
+pub(crate) type Requests = Vec<(QueueId, Local)>;
+
+/// The clients of all nodes, numbered by their connection.
+pub(crate) trait Clients {
+    /// Handles an event for a client of this process, and returns its immediate reaction.
+    fn hear(&mut self, process: Process, client: usize, event: ToChannel) -> Requests;
+}
 
 enum Event {
     Boot(usize),
@@ -53,6 +62,10 @@ struct Node {
     disk: Disk,
     mailbox: Vec<Input>,
     applied: usize,
+    /// The node applies no entries of the catalog before this time.
+    stalled_until: u64,
+    /// The lease runs out during the next turn that needs it.
+    loses_lease: bool,
     crashed_at: u64,
     /// The session of the link to each node, if that is up, and when the last message on it arrives.
     links: [Option<(u64, u64)>; NODES],
@@ -60,17 +73,17 @@ struct Node {
 
 /// The queue that receives dead letters.
 #[derive(Default)]
-pub(super) struct Target {
-    pub(super) is_full: bool,
-    pub(super) new: BTreeSet<(Bytes, Reason)>,
+pub(crate) struct Target {
+    pub(crate) is_full: bool,
+    pub(crate) new: BTreeSet<(Bytes, Reason)>,
     /// The offsets in the source, by which a real queue recognizes a repeated transfer.
     origins: BTreeSet<Offset>,
 }
 
-pub(super) struct Cluster {
-    pub(super) now: u64,
-    pub(super) clients: Vec<Client>,
-    pub(super) target: Target,
+pub(crate) struct Cluster<C> {
+    pub(crate) now: u64,
+    pub(crate) clients: C,
+    pub(crate) target: Target,
     rng: Rng,
     settings: Settings,
     catalog: Catalog,
@@ -82,9 +95,10 @@ pub(super) struct Cluster {
     is_tracing: bool,
 }
 
-impl Cluster {
-    pub(super) fn new(program: &Program, is_disturbed: bool) -> Self {
-        let mut rng = Rng::new(program.seed * 2 + u64::from(is_disturbed));
+impl<C: Clients> Cluster<C> {
+    /// Queues of a disturbed cluster sleep at every opportunity.
+    pub(crate) fn new(seed: u64, is_disturbed: bool, rules: Rules, auto_delete: bool, clients: C) -> Self {
+        let mut rng = Rng::new(seed * 2 + u64::from(is_disturbed));
         let mut settings = Settings {
             sleep_after: if is_disturbed { 0 } else { u64::MAX },
             watermark_ahead: rng.pick(&[4, 8_192]).unwrap_or(4),
@@ -97,12 +111,14 @@ impl Cluster {
             disk: Disk::default(),
             mailbox: Vec::new(),
             applied: 0,
+            stalled_until: 0,
+            loses_lease: false,
             crashed_at: 0,
             links: [None; NODES],
         };
         let mut cluster = Self {
             now: MS,
-            clients: (0..NODE_OF.len()).map(Client::new).collect(),
+            clients,
             target: Target::default(),
             rng,
             settings,
@@ -115,38 +131,58 @@ impl Cluster {
             is_tracing: is_disturbed && std::env::var_os("WARREN_TRACE").is_some(),
         };
         (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.catalog.rules.insert(QUEUE, Arc::new(program.queue.rules.clone()));
-        cluster.catalog.auto_delete = program.queue.auto_delete;
+        cluster.catalog.rules.insert(QUEUE, Arc::new(rules));
+        cluster.catalog.auto_delete = auto_delete;
         cluster.catalog.declare(QUEUE, cluster.process(0), cluster.live().into_iter().collect()).unwrap();
         cluster.catalog_changed();
         cluster
     }
 
-    pub(super) fn process(&self, node: usize) -> Process {
+    pub(crate) fn process(&self, node: usize) -> Process {
         self.nodes[node].process
     }
 
-    pub(super) fn is_up(&self, node: usize) -> bool {
+    pub(crate) fn is_up(&self, node: usize) -> bool {
         self.nodes[node].shard.is_some()
     }
 
-    pub(super) fn request(&mut self, node: usize, request: Local) {
-        self.mail(node, Input::Local(QUEUE, request));
+    pub(crate) fn request(&mut self, node: usize, queue: QueueId, request: Local) {
+        self.mail(node, Input::Local(queue, request));
     }
 
-    pub(super) fn change_rules(&mut self, change: impl FnOnce(&mut Rules)) {
+    pub(crate) fn want_partitions(&mut self, count: u32) {
+        self.commit(&self.catalog.partitioning(count));
+    }
+
+    pub(crate) fn is_resized(&self, count: u32) -> bool {
+        self.catalog.is_resized(QUEUE, count)
+    }
+
+    /// Delays the node's view of the catalog, for less than a lease.
+    pub(crate) fn stall(&mut self, node: usize, time: u64) {
+        if self.nodes[node].stalled_until + DETECTION <= self.now {
+            self.nodes[node].stalled_until = self.now + time;
+            self.after(time, Event::Apply(node));
+        }
+    }
+
+    pub(crate) fn lose_lease_once(&mut self, node: usize) {
+        self.nodes[node].loses_lease = true;
+    }
+
+    pub(crate) fn change_rules(&mut self, change: impl FnOnce(&mut Rules)) {
         self.catalog.change_rules(QUEUE, change);
         self.catalog_changed();
     }
 
-    pub(super) fn hand_over(&mut self, to: usize) {
-        if let Some(assignment) = self.catalog.queues.get(&QUEUE) {
-            let moves = vec![(QUEUE, assignment.epoch, self.process(to).node)];
+    pub(crate) fn hand_over(&mut self, queue: QueueId, to: usize) {
+        if let Some(assignment) = self.catalog.queues.get(&queue) {
+            let moves = vec![(queue, assignment.epoch, self.process(to).node)];
             self.commit(&Command::PlanHandovers { moves });
         }
     }
 
-    pub(super) fn crash(&mut self, node: usize, downtime: u64) {
+    pub(crate) fn crash(&mut self, node: usize, downtime: u64) {
         let it = &mut self.nodes[node];
         if it.shard.take().is_none() {
             return;
@@ -159,7 +195,7 @@ impl Cluster {
         self.after(downtime, Event::Boot(node));
     }
 
-    pub(super) fn break_link(&mut self, one: usize, other: usize) {
+    pub(crate) fn break_link(&mut self, one: usize, other: usize) {
         for (node, peer) in [(one, other), (other, one)] {
             if self.nodes[node].links[peer].take().is_some() {
                 self.mail(node, Input::LinkDown(self.process(peer).node));
@@ -170,14 +206,14 @@ impl Cluster {
     }
 
     /// The status as the leader reports it; `None` if the queue is deleted.
-    pub(super) fn status(&mut self) -> Option<QueueStatus> {
+    pub(crate) fn status(&mut self) -> Option<QueueStatus> {
         let leader = self.catalog.queues.get(&QUEUE)?.leader.expect("the queue has a leader");
         let node = index(leader.node);
         self.nodes[node].mailbox.push(Input::Status { request: 0, queues: vec![QUEUE] });
         Some(self.turn(node).expect("the leader reports the queue"))
     }
 
-    pub(super) fn run_until(&mut self, end: u64) {
+    pub(crate) fn run_until(&mut self, end: u64) {
         loop {
             if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= end.min(self.next_tick)) {
                 self.now = next.key().0;
@@ -293,6 +329,9 @@ impl Cluster {
     }
 
     fn apply(&mut self, node: usize) {
+        if self.now < self.nodes[node].stalled_until {
+            return;
+        }
         let applied = std::mem::replace(&mut self.nodes[node].applied, self.catalog.log.len());
         for at in applied..self.catalog.log.len() {
             self.mail(node, self.catalog.log[at].clone());
@@ -316,7 +355,7 @@ impl Cluster {
 
     /// Runs one turn and carries out its effects. Returns the status, if the turn was asked for it.
     fn turn(&mut self, node: usize) -> Option<QueueStatus> {
-        let Node { process, shard, mailbox, disk, .. } = &mut self.nodes[node];
+        let Node { process, shard, mailbox, disk, loses_lease, .. } = &mut self.nodes[node];
         let (process, shard, mut effects) = (*process, shard.as_mut()?, Effects::default());
         let is_routine = |input: &&Input| matches!(input, Input::Live(_) | Input::Lease(_) | Input::Tick);
         for input in mailbox.iter().filter(|input| self.is_tracing && !is_routine(input)) {
@@ -324,12 +363,19 @@ impl Cluster {
         }
         let clock = Clock { now: Moment(self.now), wall: 1_700_000_000_000 + self.now / MS };
         shard.turn(clock, mailbox.drain(..), &mut effects);
+        if effects.leased && std::mem::take(loses_lease) {
+            shard.lease_lost(clock.now, &mut effects);
+        }
+        shard.merge_partitions(&mut effects);
         assert_eq!(effects.alarms, []);
         let due = shard.due();
         let Effects { writes, ticket, messages, replies, requests, transfers, reads, mut statuses, .. } = effects;
         let reads: Vec<Input> = reads
             .into_iter()
-            .map(|read| Input::Read { request: read.request, entries: disk.read(QUEUE, read.first, read.max_bytes) })
+            .map(|read| Input::Read {
+                request: read.request,
+                entries: disk.read(read.queue, read.first, read.max_bytes),
+            })
             .collect();
         if !writes.is_empty() {
             disk.write(ticket, writes);
@@ -347,8 +393,11 @@ impl Cluster {
             self.soon(Event::Commit(Box::new(command)));
         }
         for (client, _, event) in replies {
-            for request in self.clients[client as usize].hear(process, event) {
-                self.request(node, request);
+            if self.is_tracing {
+                println!("{:>11} client {client} <- {:.300}", self.now, format!("{event:?}"));
+            }
+            for (queue, request) in self.clients.hear(process, client as usize, event) {
+                self.request(node, queue, request);
             }
         }
         statuses.pop()?.1.pop()

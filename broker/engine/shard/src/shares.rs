@@ -1,4 +1,5 @@
-//! Divides a channel-wide prefetch limit among the channel's consumers.
+//! Divides a channel-wide prefetch limit among the channel's consumers. A partitioned queue divides one consumer's
+//! prefetch in the same way, with a partition in place of each consumer.
 //!
 //! The consumers' queues may be led by different nodes. Each leader enforces its consumer's *share*
 //! like a prefetch, so messages that the channel has no room for stay ready in their queues. Shares
@@ -44,15 +45,16 @@ impl Member {
 }
 
 /// The messages that the channel currently holds.
-pub(super) struct Usage<F> {
+pub struct Usage<F> {
     /// All messages that count against the limit, including those of cancelled consumers.
-    pub(super) total: usize,
+    pub total: usize,
     /// The messages of one consumer.
-    pub(super) of: F,
+    pub of: F,
 }
 
+/// The shares of one limit.
 #[derive(Debug, Default)]
-pub(super) struct Shares {
+pub struct Shares {
     members: BTreeMap<u64, Member>,
     /// Consumers without acknowledgements, and whether each is paused because the channel is full.
     no_ack: BTreeMap<u64, bool>,
@@ -89,7 +91,7 @@ fn take_turns(pool: u32, members: &mut [&mut Member]) {
 
 impl Shares {
     /// Adds a consumer. `is_running` means that it was attached without a share.
-    pub(super) fn add(&mut self, consumer: u64, prefetch: u32, no_ack: bool, is_running: bool) {
+    pub fn add(&mut self, consumer: u64, prefetch: u32, no_ack: bool, is_running: bool) {
         if no_ack {
             self.no_ack.insert(consumer, false);
         } else {
@@ -100,23 +102,35 @@ impl Shares {
         }
     }
 
-    pub(super) fn remove(&mut self, consumer: u64) {
+    /// Removes a consumer.
+    pub fn remove(&mut self, consumer: u64) {
         self.members.remove(&consumer);
         self.no_ack.remove(&consumer);
     }
 
-    pub(super) fn consumers(&self) -> impl Iterator<Item = u64> {
+    /// The sum of the shares that queues may still be using.
+    pub(crate) fn granted(&self) -> u64 {
+        self.members.values().map(|member| u64::from(member.granted)).sum()
+    }
+
+    /// Whether any queue has reported a backlog.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.members.values().any(|member| member.has_backlog)
+    }
+
+    /// All consumers.
+    pub fn consumers(&self) -> impl Iterator<Item = u64> {
         self.members.keys().chain(self.no_ack.keys()).copied()
     }
 
     /// Whether deliveries and acknowledgements need no [`Shares::rebalance`].
     #[inline]
-    pub(super) fn is_stable(&self) -> bool {
+    pub fn is_stable(&self) -> bool {
         self.is_stable
     }
 
     /// The consumer's queue has applied the share `limit`, and reports whether messages are waiting.
-    pub(super) fn report(&mut self, consumer: u64, limit: u32, has_backlog: bool) {
+    pub fn report(&mut self, consumer: u64, limit: u32, has_backlog: bool) {
         if let Some(member) = self.members.get_mut(&consumer) {
             member.has_backlog = has_backlog;
             // Only a leader that enforces shares reports a backlog.
@@ -128,7 +142,7 @@ impl Shares {
     }
 
     /// The consumer got a message, and now holds this many.
-    pub(super) fn delivered(&mut self, consumer: u64, held: u32) {
+    pub fn delivered(&mut self, consumer: u64, held: u32) {
         if let Some(member) = self.members.get_mut(&consumer) {
             self.deliveries += 1;
             member.served = self.deliveries;
@@ -139,7 +153,7 @@ impl Shares {
     }
 
     /// Moves shares towards their targets. Returns those that have changed; `None` means unlimited.
-    pub(super) fn rebalance(&mut self, limit: u32, usage: &Usage<impl Fn(u64) -> u32>) -> Vec<(u64, Option<Share>)> {
+    pub fn rebalance(&mut self, limit: u32, usage: &Usage<impl Fn(u64) -> u32>) -> Vec<(u64, Option<Share>)> {
         let (mut orphans, is_contended) = (usage.total, self.members.len() > 1);
         for (consumer, member) in &mut self.members {
             member.held = (usage.of)(*consumer);

@@ -2,7 +2,8 @@
 //! catalog, so all nodes of a site agree on it.
 
 use serde::{Deserialize, Serialize};
-use warren_catalog::{ParameterKey, State};
+
+use crate::{ParameterKey, State};
 
 /// The component of the parameter.
 pub const COMPONENT: &str = "standby";

@@ -1,0 +1,67 @@
+//! Notifies the queues of a shard when connections to peers open or break, and when processes come or go.
+
+use std::collections::BTreeSet;
+
+use warren_replication::types::{NodeId, Process, QueueId};
+
+use super::Shard;
+use crate::local_queue::{Concern, LocalQueue};
+use crate::step::Effects;
+
+/// When a link comes up, at most this many queues use it in one turn. All of them at once would say
+/// more than a link should buffer.
+const GREETED: usize = 1_000;
+
+impl Shard {
+    pub(super) fn link(&mut self, process: Process, effects: &mut Effects) {
+        if process == self.cluster.me {
+            return;
+        }
+        self.cluster.links.insert(process.node, process);
+        self.greeting.insert(process.node, self.queues().into_iter().collect());
+        self.greet(process.node, effects);
+    }
+
+    /// The next queues use the new link to that node.
+    pub(super) fn greet(&mut self, node: NodeId, effects: &mut Effects) {
+        let (Some(waiting), Some(process)) = (self.greeting.get_mut(&node), self.cluster.links.get(&node).copied())
+        else {
+            return;
+        };
+        let next: Vec<QueueId> = std::iter::from_fn(|| waiting.pop_first()).take(GREETED).collect();
+        if waiting.is_empty() {
+            self.greeting.remove(&node);
+        }
+        for queue in next {
+            // It may have been deleted meanwhile.
+            if self.queues.contains_key(&queue) {
+                self.with(queue, effects, |local, turn| local.link_up(process, turn));
+            }
+        }
+    }
+
+    pub(super) fn link_down(&mut self, node: NodeId, effects: &mut Effects) {
+        self.greeting.remove(&node);
+        if self.cluster.links.remove(&node).is_some() {
+            self.each(effects, |local| !local.sleeps_through(node), |local, turn| local.link_down(node, turn));
+        }
+    }
+
+    pub(super) fn live(&mut self, live: BTreeSet<Process>, effects: &mut Effects) {
+        if self.cluster.live == live {
+            return;
+        }
+        let shrinks = !self.cluster.live.is_subset(&live);
+        for process in self.cluster.live.difference(&live) {
+            self.cluster.left.insert(*process, self.cluster.now);
+        }
+        self.cluster.left.retain(|process, _| !live.contains(process));
+        self.cluster.live = live;
+        let concerned = |local: &mut LocalQueue| local.is_leading() && local.concern == Concern::Now;
+        self.each(effects, concerned, |local, turn| {
+            if shrinks {
+                local.look_for_gone(None, &turn.cluster);
+            }
+        });
+    }
+}
