@@ -1,9 +1,10 @@
 """What an earlier release has written opens whole: a cluster's data folders that it left
-behind, and, where its program is at hand, a cluster that is upgraded node by node.
+behind, its backup, and, where its program is at hand, a cluster that is upgraded node by node.
 
-    released.py                          # opens released/*.tar.xz
+    released.py                          # opens released/*.tar.xz, and restores released/*-backup.tar
     released.py --upgrade OLD_PROGRAM    # nodes of both serve together
     released.py --write OLD_PROGRAM NAME # makes released/NAME.tar.xz; for 0.1.0 also NAME.json with its answers
+    released.py --write-backup OLD_PROGRAM NAME # makes released/NAME-backup.tar and .json; 0.1.0 had no backups
 """
 
 import argparse
@@ -19,6 +20,7 @@ import time
 
 import dialect
 import pika
+import released_backup
 from cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually, in_sync
 from machines import enter
 
@@ -29,6 +31,7 @@ SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
 # The only release with an HTTP dialect of its own.
 FIRST_RELEASE = "0.1.0"
+RELEASES_WITH_BACKUPS = ["8a91ded"]
 # What the earlier program asks of upgraded nodes.
 OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list", "policy explain plain", "vhost add more",
                 "vhost list", "user add bob secret", "user list", "permissions set bob .* .* .*",
@@ -265,18 +268,27 @@ def main() -> None:
     """Runs what is asked for."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--write", nargs=2, metavar=("PROGRAM", "NAME"))
+    parser.add_argument("--write-backup", nargs=2, metavar=("PROGRAM", "NAME"))
     parser.add_argument("--upgrade", metavar="PROGRAM")
     given = parser.parse_args()
     if given.write:
         write(*given.write)
+    elif given.write_backup:
+        program, version = given.write_backup
+        with released(program) as cluster:
+            released_backup.write(cluster, program, FOLDERS / f"{version}-backup.tar")
     elif given.upgrade:
         upgrade(given.upgrade)
-    # The ports that the folders name are free in a network of one's own.
-    elif enter():
-        for folders in sorted(FOLDERS.glob("*.tar.xz")):
-            open_again(folders)
     else:
-        print("released: skipped, it needs namespaces")
+        # The ports that the folders name are free in a network of one's own.
+        if enter():
+            for folders in sorted(FOLDERS.glob("*.tar.xz")):
+                open_again(folders)
+        else:
+            print("released data directories: skipped, they need namespaces")
+        for version in RELEASES_WITH_BACKUPS:
+            with released(WARREN) as cluster:
+                released_backup.restore(cluster, FOLDERS / f"{version}-backup.tar")
 
 
 if __name__ == "__main__":
