@@ -50,10 +50,16 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });
     }
-    if rng.percent(35) {
-        rules.groups = Some(if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) });
-    }
     Arc::new(rules)
+}
+
+/// The same rules, for an ordinary queue with message groups.
+pub(crate) fn with_groups(rules: Arc<Rules>, rng: &mut Rng) -> Arc<Rules> {
+    if rules.kind != Kind::Queue {
+        return rules;
+    }
+    let key = if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) };
+    Arc::new(Rules { groups: Some(key), format_3: true, ..Rules::clone(&rules) })
 }
 
 /// The header that names the group of a message, if the queue has groups.

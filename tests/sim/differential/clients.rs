@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use warren_amqp::{PropertiesBuilder, Value};
-use warren_message::{GROUP_HEADER, Message};
+use warren_convert::amqp091::BARE;
+use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, Process, Session};
@@ -17,7 +18,7 @@ pub(super) enum Seen {
     Confirmed(u64),
     Refused(u64),
     Consuming(bool),
-    Delivered { message: Bytes, count: Option<u32> },
+    Delivered { message: Bytes, count: Option<u32>, group: Option<u64> },
     Got { message: Bytes, count: Option<u32>, left: u64 },
     Empty,
     Counted { ready: u64, consumers: u32 },
@@ -36,6 +37,8 @@ pub(super) struct Client {
     /// Its consumer's number, and whether that acknowledges nothing.
     consumer: Option<(u64, bool)>,
     held: Vec<Offset>,
+    /// The order of deliveries of different groups depends on timing, so it answers them by offset.
+    has_seen_groups: bool,
     pub(super) seen: Vec<Seen>,
 }
 
@@ -46,7 +49,7 @@ fn message(id: u64, content: &Content) -> Message {
         priority: content.priority,
         expiration: content.ttl.map(|ttl| ttl.to_string().into()),
         timestamp: Some(id),
-        headers: Some(headers.collect()),
+        headers: content.key.or(content.group).map(|_| headers.collect()),
         ..PropertiesBuilder::default()
     };
     Message::bare(
@@ -123,6 +126,9 @@ impl Client {
                 Local::Cancel(self.key(process, number))
             }
             Operation::Answer { messages, verdict, .. } if !self.held.is_empty() => {
+                if self.has_seen_groups {
+                    self.held.sort_unstable();
+                }
                 let mut offsets: Vec<Offset> = self.held.drain(..messages.min(self.held.len())).collect();
                 offsets.sort_unstable();
                 match verdict {
@@ -150,7 +156,9 @@ impl Client {
             ToChannel::Refused(_, ranges) => self.seen.extend(each(ranges).map(Seen::Refused)),
             ToChannel::Consuming { attached, .. } => self.seen.push(Seen::Consuming(attached)),
             ToChannel::Deliver { consumer, offset, count, message, .. } => {
-                self.seen.push(Seen::Delivered { message: message.routing_key, count });
+                let group = BARE.group_hash(&GroupKey::Id, &message);
+                self.has_seen_groups |= group.is_some();
+                self.seen.push(Seen::Delivered { message: message.routing_key, count, group });
                 requests.push(Local::Written(self.key(process, consumer), 1));
                 match self.consumer {
                     Some((_, true)) => {}

@@ -68,6 +68,7 @@ fn programs_cover_all_results() {
         "Purged",
         "statistics: None",
         "deferred: 1",
+        "group: Some",
         "sole_consumer: Some",
     ]) {
         assert!(text.contains(kind), "no program results in {kind}");

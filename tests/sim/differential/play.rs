@@ -19,6 +19,7 @@ const OBSERVATION: u64 = 58_000_000;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Observation {
     /// The events of each client in this step. Answers to publishes come last, as they race with deliveries.
+    /// Deliveries are sorted by message group, as different groups race too.
     clients: Vec<Vec<Seen>>,
     dead_letters: BTreeSet<(Bytes, Reason)>,
     /// `None` if the queue no longer exists.
@@ -74,8 +75,9 @@ pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
         cluster.run_until(start + OBSERVATION);
         let clients = cluster.clients.iter_mut().map(|client| {
             client.seen.sort_by_key(|seen| match seen {
-                Seen::Confirmed(sequence) | Seen::Refused(sequence) => *sequence,
-                _ => 0,
+                Seen::Confirmed(sequence) | Seen::Refused(sequence) => (*sequence, None),
+                Seen::Delivered { group, .. } => (0, *group),
+                _ => (0, None),
             });
             std::mem::take(&mut client.seen)
         });

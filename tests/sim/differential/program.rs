@@ -148,7 +148,7 @@ fn message_ttl(rng: &mut Rng) -> u64 {
 }
 
 impl Setting {
-    const KINDS: u64 = 9;
+    const KINDS: u64 = 8;
 
     fn any(kind: u64, is_set: bool, rng: &mut Rng) -> Self {
         let overflows = [Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDeadLetter];
@@ -160,8 +160,7 @@ impl Setting {
             4 => Self::Overflow(rng.pick(&overflows).filter(|_| is_set).unwrap_or_default()),
             5 => Self::DeadLetter(is_set),
             6 => Self::DeliveryLimit(is_set.then(|| rng.below(3) as u32)),
-            7 => Self::Retry(is_set.then(|| rng.below(3))),
-            _ => Self::Groups(is_set),
+            _ => Self::Retry(is_set.then(|| rng.below(3))),
         }
     }
 
@@ -220,7 +219,7 @@ impl Content {
             priority: rng.percent(70).then(|| rng.below(7) as u8),
             ttl: rng.percent(10).then(|| message_ttl(rng)),
             key: rng.percent(70).then(|| rng.below(8) as i64),
-            group: rng.percent(80).then(|| rng.below(3) as i64),
+            group: None,
         }
     }
 }
@@ -289,7 +288,42 @@ impl Program {
         let step =
             |_| Step { operation: Operation::any(&queue, &mut rng), disturbances: disturbances(&queue, &mut rng) };
         let steps = (0..30).map(step).collect();
-        Self { seed, queue, steps }
+        let mut program = Self { seed, queue, steps };
+        if seed % 6 == 5 {
+            program.add_groups(&mut rng);
+        }
+        program
+    }
+
+    /// Puts most messages into groups. The commit of an acknowledgement unblocks a message, and races with the
+    /// deliveries of other groups. Everything whose result depends on that race is removed: limits on consumers
+    /// and on the queue, expiry of messages, and turns among consumers or priorities.
+    fn add_groups(&mut self, rng: &mut Rng) {
+        let Declaration { rules, rotates, .. } = &mut self.queue;
+        (rules.message_ttl, rules.max_length, rules.max_bytes) = (None, None, None);
+        (rules.groups, rules.two_priorities, *rotates) = (Some(GroupKey::Id), false, false);
+        for Step { operation, .. } in &mut self.steps {
+            match operation {
+                Operation::Publish { messages, .. } => {
+                    for message in messages {
+                        (message.ttl, message.group) = (None, rng.percent(80).then(|| rng.below(3) as i64));
+                    }
+                }
+                Operation::Consume { client, prefetch, priority, .. } => {
+                    *prefetch = 0;
+                    if !rules.single_active {
+                        *priority = (*client as i32 + 2) % 4;
+                    }
+                }
+                Operation::Flow { .. } => *operation = Operation::Wait,
+                Operation::Policy(
+                    setting @ (Setting::MessageTtl(_) | Setting::MaxLength(_) | Setting::MaxBytes(_)),
+                ) => {
+                    *setting = Setting::Groups(rng.percent(60));
+                }
+                _ => {}
+            }
+        }
     }
 
     /// All programs with one step, disturbance, message or rule less.

@@ -114,6 +114,9 @@ impl World {
         for queue in (1..=3).map(QueueId) {
             let rules =
                 if self.rng.percent(25) { streams::rules(&mut self.rng) } else { crate::rules::any(&mut self.rng) };
+            // Decided by the seed, so that the histories of the other seeds do not depend on this feature.
+            let has_groups = self.case.seed.is_multiple_of(3);
+            let rules = if has_groups { crate::rules::with_groups(rules, &mut self.rng) } else { rules };
             self.oracle.declare(queue, &rules);
             self.catalog.rules.insert(queue, rules);
         }
