@@ -60,6 +60,8 @@ fn what_went_wrong_once_does_not_again() {
     }
     // A node that had dropped its copy and got another one reported that nothing was missing.
     assert_eq!(Case::of(11_695).run().map(drop), Ok(()));
+    // A crashed node's session ended while the new leader held its repeated publishes back.
+    assert_eq!(Case::of(468).run().map(drop), Ok(()));
 }
 
 /// The oracle notices a broken rule within a few seeds.

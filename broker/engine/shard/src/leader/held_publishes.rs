@@ -22,6 +22,12 @@ pub(super) struct HeldPublishes {
     bytes: usize,
 }
 
+impl HeldPublishes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+}
+
 impl Leader {
     fn can_decide_all(&self) -> bool {
         self.has_served && !(self.rules.releases_keys && self.intake.has_more())
@@ -41,7 +47,7 @@ impl Leader {
         log: &Log<'_>,
         limit: usize,
     ) -> Option<ToLeader> {
-        let is_first = self.held_publishes.messages.is_empty();
+        let is_first = self.held_publishes.is_empty();
         match &message {
             ToLeader::Publish { messages, .. } if is_first && self.can_decide(messages, log) => return Some(message),
             ToLeader::Publish { .. } if self.held_publishes.bytes >= limit => return None,
@@ -60,7 +66,7 @@ impl Leader {
 
     /// Handles the held publishes as soon as that is possible.
     pub(super) fn resume_publishes(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
-        if !self.held_publishes.messages.is_empty() && self.can_decide_all() {
+        if !self.held_publishes.is_empty() && self.can_decide_all() {
             for (from, message) in std::mem::take(&mut self.held_publishes).messages {
                 self.message(from, message, log, cluster);
             }

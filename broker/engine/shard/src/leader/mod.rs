@@ -372,8 +372,11 @@ impl Leader {
         auto_delete: bool,
     ) -> Option<CatalogRequest> {
         self.usage.auto_delete = auto_delete;
-        self.departed.end_sessions(log, cluster);
-        self.senders.end_silent(log, cluster.settings);
+        // Without its session, a held publish that is already in the log would be accepted again.
+        if self.held_publishes.is_empty() {
+            self.departed.end_sessions(log, cluster);
+            self.senders.end_silent(log, cluster.settings);
+        }
         self.supply.settle_bodiless(log);
         self.resume_publishes(log, cluster);
         self.work_off(log, cluster);
