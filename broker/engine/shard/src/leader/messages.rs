@@ -302,7 +302,7 @@ impl Leader {
             }
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
             let entry = log.propose(Proposal::Settle { offsets, reason });
-            if queue.has_groups() {
+            if self.expedite_settles(log) {
                 self.questions.returning(from, entry);
             }
         }

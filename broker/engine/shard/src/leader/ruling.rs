@@ -189,6 +189,7 @@ impl Leader {
         for (reason, offsets) in settled {
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
             log.propose(Proposal::Settle { offsets, reason });
+            self.expedite_settles(log);
         }
     }
 }

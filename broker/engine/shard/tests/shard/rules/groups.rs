@@ -52,6 +52,15 @@ fn a_message_waits_until_the_settle_of_its_predecessor_is_committed() {
 }
 
 #[test]
+fn an_acknowledgement_does_not_wait_for_more_records() {
+    let mut node = Node::with_gather_delay(grouped(), 5_000);
+    node.consume();
+    publish(&mut node, &["a1", "a2"]);
+    node.pass(100);
+    assert_eq!(ack(&mut node, 0), ["a2"]);
+}
+
+#[test]
 fn a_retry_delay_blocks_only_its_group_also_on_the_next_leader() {
     let retry = Some(Retry { min: 1_000, max: None, multiplier: None });
     let mut node = Node::new(Rules { retry, format_3: true, ..grouped() });
@@ -77,8 +86,9 @@ fn a_message_that_is_requeued_forever_cannot_starve_other_groups() {
 
 #[test]
 fn a_get_skips_blocked_messages_and_waits_for_its_own_acknowledgement() {
-    let mut node = Node::new(grouped());
+    let mut node = Node::with_gather_delay(grouped(), 5_000);
     publish(&mut node, &["a1", "a2", "b1"]);
+    node.pass(100);
     assert_eq!([node.body(), node.body(), node.body()], ["a1", "b1", "-"]);
     node.turn([Input::Local(QUEUE, Local::Settle(vec![Offset(0)], SettleReason::Acked))]);
     assert_eq!(node.body(), "a2");

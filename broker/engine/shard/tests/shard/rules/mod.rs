@@ -58,9 +58,13 @@ struct Node {
 
 impl Node {
     fn new(rules: Rules) -> Self {
-        let mut settings = Settings { transfer_messages: 4, read_bytes: 64, ..crate::settings() };
         // The clock does not advance during a turn.
-        settings.replica.gather_delay = 0;
+        Self::with_gather_delay(rules, 0)
+    }
+
+    fn with_gather_delay(rules: Rules, gather_delay: u64) -> Self {
+        let mut settings = Settings { transfer_messages: 4, read_bytes: 64, ..crate::settings() };
+        settings.replica.gather_delay = gather_delay;
         let mut node = Self {
             shard: Shard::new(ME, settings),
             rules,
