@@ -51,6 +51,22 @@ test('login checks the password and sets a protected session cookie', async () =
   await cluster.api('DELETE', 'queues/%2F/mine');
 });
 
+test('a queue with message groups lists the deepest and the oldest', async () => {
+  await cluster.api('PUT', 'queues/%2F/grouped', { durable: true, arguments: { 'x-message-groups': true } });
+  for (const group of ['early', HOSTILE, HOSTILE]) {
+    const properties = { headers: { 'x-group-id': group } };
+    const message = { routing_key: 'grouped', properties, payload: '', payload_encoding: 'string' };
+    await cluster.api('POST', 'exchanges/%2F/amq.default/publish', message);
+  }
+  await view(page, base(), 'queue/%2F/grouped');
+  const names = (name) => page.getByRole('region', { name }).locator('td:first-child').allInnerTexts();
+  await until('both groups are shown', async () => (await names('Deepest groups')).length === 2);
+  assert.deepEqual(await names('Deepest groups'), [HOSTILE, 'early']);
+  assert.deepEqual(await names('Oldest groups'), ['early', HOSTILE]);
+  await page.getByRole('link', { name: 'Queues', exact: true }).first().click();
+  await cluster.api('DELETE', 'queues/%2F/grouped');
+});
+
 test('add a queue, publish and get a message, bind and purge', async () => {
   await page.getByRole('link', { name: 'Queues', exact: true }).first().click();
   await button('Add queue…').first().click();

@@ -151,8 +151,8 @@ class Features(unittest.TestCase):
         eventually("in the metrics", lambda: metric in self.cluster.named(row["leader"]).text("/metrics"))
 
     def test_a_policy_groups_a_backlog_by_another_header_or_the_routing_key(self):
-        by_routing_key = [[body] for body in self.BODIES]
-        for queue, key, expected in [("tenants", "header:tenant", self.ROUNDS), ("keys", "routing-key", by_routing_key)]:
+        singly = [[body] for body in self.BODIES]
+        for queue, key, expected in [("tenants", "header:tenant", self.ROUNDS), ("keys", "routing-key", singly)]:
             channel = self.fill(queue, header="tenant")
             definition = {"message-groups": True, "message-group-key": key}
             put(self.node, f"policies/%2F/{queue}", {"pattern": f"^{queue}$", "definition": definition})
@@ -173,7 +173,7 @@ class Features(unittest.TestCase):
         value = {"src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "target"}
         put(self.node, "parameters/shovel/%2F/groups", {"value": value})
         eventually("moved", lambda: self.node.queue("target")["ready"] == len(self.BODIES))
-        self.assertEqual([sorted(batch) for batch in rounds(channel, "target")], [sorted(batch) for batch in self.ROUNDS])
+        self.assertEqual(list(map(sorted, rounds(channel, "target"))), list(map(sorted, self.ROUNDS)))
 
     def test_a_standby_site_keeps_groups(self):
         with Cluster(None, 1, "active") as active, Cluster(None, 1, "standby") as standby:

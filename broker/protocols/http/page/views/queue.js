@@ -316,8 +316,7 @@ const replicaTable = (all) =>
         text: true,
         show: (replica) => [
           replica.detail,
-          replica.progress > 0 &&
-            h('progress', { value: replica.progress, 'aria-label': 'Synchronization progress' }),
+          replica.progress > 0 && h('progress', { value: replica.progress, 'aria-label': 'Synchronization progress' }),
           replica.advice && h('p', null, h('b', null, replica.advice)),
         ],
       },
