@@ -110,8 +110,7 @@ simulate: prerequisites ## Simulate clusters with injected faults (SEEDS=2000, o
 
 .PHONY: scale
 scale: prerequisites ## Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)
-	$(CARGO) test $(WORKSPACE) --lib --config profile.dev.package.warren-catalog.opt-level=2 \
-		--config profile.dev.package.warren-catalog.debug-assertions=false \
+	RUSTC_WRAPPER= $(CARGO) test --release --locked --package warren-catalog --package warren-membership --lib \
 		-- scale::a_hundred_nodes --ignored --nocapture --test-threads 1
 
 .PHONY: model

@@ -365,7 +365,7 @@ mod tests {
                 "[node]\nnmae = \"x\"\n",
                 "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, shards, stop-wait, threads, votes-only, zone",
             ),
-            ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp, cluster,"),
+            ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp, balancing, cluster,"),
             (
                 "[amqp]\nlisten = 5672\n",
                 r#"FILE:2:1: amqp.listen: found `5672`, expected an IP address and a port: "0.0.0.0:5672" listens"#,

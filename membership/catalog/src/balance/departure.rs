@@ -48,38 +48,38 @@ impl State {
     }
 
     /// Checks that the cluster can do without these nodes and those that are being decommissioned.
-    ///
-    /// # Errors
-    /// If the catalog would have no majority, or a policy could not be met.
-    pub fn check_decommission(&self, nodes: &BTreeSet<NodeId>, live: &[Process]) -> Result<(), Refusal> {
-        let stays =
-            |node: &&Node| !nodes.contains(&node.id()) && !self.balancing.decommissions.contains_key(&node.id());
-        let remaining: Vec<&Node> = self.nodes.values().filter(stays).collect();
-        let running = remaining.iter().filter(|node| live.contains(&node.process)).count();
-        let hosts = remaining.iter().filter(|node| self.accepts_replicas(node.id())).count();
-        for id in nodes {
-            let node = self.nodes.get(id).ok_or_else(|| Refusal::Node("no such node".into()))?;
-            let obstacle = if remaining.len() < 2 {
-                Some("at least two nodes must remain to keep the catalog's majority".to_owned())
-            } else if running * 2 <= remaining.len() {
-                let all = remaining.len();
-                Some(format!("only {running} of the {all} remaining nodes are running, which is not a majority"))
-            } else {
-                self.durable_on(*id).find_map(|(_, queue)| self.policy_obstacle(queue, node, &remaining, hosts))
-            };
-            if let Some(obstacle) = obstacle {
-                return Err(Refusal::Node(format!("cannot decommission node '{}': {obstacle}", node.name)));
-            }
+    fn check_decommission(&self, nodes: &BTreeSet<NodeId>, live: &[Process]) -> Result<(), Refusal> {
+        let name = |id: &NodeId| self.nodes.get(id).map(|node| format!("'{}'", node.name));
+        let names: Vec<String> =
+            nodes.iter().map(name).collect::<Option<_>>().ok_or(Refusal::Node("no such node".into()))?;
+        let leaving: BTreeSet<NodeId> = nodes.iter().chain(self.balancing.decommissions.keys()).copied().collect();
+        match leaving.iter().find_map(|node| self.removal_obstacle(*node, &leaving, live)) {
+            Some(obstacle) => Err(Refusal::Node(format!("cannot decommission {}: {obstacle}", names.join(", ")))),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Why the catalog's majority or a policy cannot be kept without one of the `leaving` nodes.
+    fn removal_obstacle(&self, node: NodeId, leaving: &BTreeSet<NodeId>, live: &[Process]) -> Option<String> {
+        let remaining: Vec<&Node> = self.nodes.values().filter(|node| !leaving.contains(&node.id())).collect();
+        let (all, running) = (remaining.len(), remaining.iter().filter(|node| live.contains(&node.process)).count());
+        if all < 2 {
+            return Some("at least two nodes must remain to keep the catalog's majority".to_owned());
+        }
+        if running * 2 <= all {
+            return Some(format!("only {running} of the {all} remaining nodes are running, which is not a majority"));
+        }
+        let hosts = remaining.iter().filter(|node| self.accepts_replicas(node.id())).count();
+        let known = self.nodes.get(&node)?;
+        self.durable_on(node).find_map(|(_, queue)| self.policy_obstacle(queue, known, &remaining, hosts))
     }
 
     /// Why the decommissioning of a node cannot finish until something changes.
     #[must_use]
     pub fn decommission_obstacle(&self, node: NodeId, live: &[Process]) -> Option<String> {
         let is_down = |other: &&Node| other.id() != node && !live.contains(&other.process);
-        let refusal = self.check_decommission(&BTreeSet::from([node]), live).err();
-        refusal.map(|refusal| refusal.to_string()).or_else(|| {
+        let leaving = self.balancing.decommissions.keys().copied().collect();
+        self.removal_obstacle(node, &leaving, live).or_else(|| {
             let down: Vec<&Node> = self.nodes.values().filter(is_down).collect();
             self.durable_on(node).find_map(|(_, queue)| {
                 let absent = down.iter().find(|other| queue.target.contains(&other.id()));
@@ -104,7 +104,11 @@ impl State {
         let needed = match replicas {
             Replicas::Nodes(names) if names.contains(&node.name) => {
                 let policy = queue.plan.policy.as_deref().unwrap_or_default();
-                return Some(format!("policy '{policy}' lists it for {}; change the policy first", queue.resource()));
+                return Some(format!(
+                    "policy '{policy}' lists node '{}' for {}; change the policy first",
+                    node.name,
+                    queue.resource()
+                ));
             }
             Replicas::Nodes(_) | Replicas::Count(_) => queue.target.len(),
             Replicas::All => queue.plan.min_in_sync.of(available).max(1) as usize,

@@ -24,11 +24,15 @@ impl Planner {
         self.hosts[host].counts[role as usize]
     }
 
-    pub(super) fn level_counts(&mut self, role: Role) {
+    /// The mean number of replicas or leaders, rounded up.
+    fn fair_share(&self, role: Role) -> usize {
         let total: usize = self.available().map(|host| self.count_of(role, host)).sum();
-        let fair_share = total.div_ceil(self.available().count().max(1));
+        total.div_ceil(self.available().count().max(1))
+    }
+
+    pub(super) fn level_counts(&mut self, role: Role) {
         // Only if policies or zones keep some nodes low do others have to take more than their share.
-        self.pour(role, fair_share);
+        self.pour(role, self.fair_share(role));
         while self.pour(role, usize::MAX) {}
         if role == Role::Leader {
             self.pass_leaders_along();
@@ -89,11 +93,18 @@ impl Planner {
             // Ties go to a different node for each queue, so that no two nodes have all their queues in common.
             allowed.min_by_key(|to| (self.count_of(role, *to), scatter(item, *to)))
         };
+        let leaders = self.fair_share(Role::Leader);
         while let Some(item) = offers.heavy.pop() {
+            // The leadership follows its replica, and should not have to move back.
+            let is_wanted = |to: usize| {
+                let has_spare =
+                    self.count_of(Role::Leader, from) > leaders && self.count_of(Role::Leader, to) < leaders;
+                role == Role::Leader || self.items[item].leader != from || has_spare
+            };
             let weight = combined(self.items[item].weight, mean);
             // Half of the queue may lie beyond the mean: both nodes still come closer to it.
             if load(from) - weight / 2.0 > level
-                && let Some(to) = emptiest(item, &|to| load(to) + weight / 2.0 < level)
+                && let Some(to) = emptiest(item, &|to| load(to) + weight / 2.0 < level && is_wanted(to))
             {
                 return Some((item, to));
             }

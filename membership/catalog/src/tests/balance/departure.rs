@@ -32,13 +32,21 @@ fn it_is_refused_if_a_policy_or_the_majority_cannot_be_kept() {
     cluster.set_policies(vec![with_replicas("named", named(&["n1", "n2"]))]);
     cluster.declare("named", 1);
     let refusal = |cluster: &mut Cluster, nodes: &[u64]| cluster.decommission(nodes).unwrap_err().to_string();
-    assert!(refusal(&mut cluster, &[1]).contains("policy 'named' lists it for queue 'named-0'"));
+    assert!(refusal(&mut cluster, &[1]).contains("policy 'named' lists node 'n1' for queue 'named-0'"));
     assert!(refusal(&mut cluster, &[3, 4]).contains("needs 3 replicas, but only 2 remaining nodes"));
     assert!(refusal(&mut cluster, &[2, 3, 4]).contains("at least two nodes must remain"));
     cluster.kill(1, 0);
     cluster.kill(2, 0);
     assert!(refusal(&mut cluster, &[4]).contains("only 1 of the 3 remaining nodes are running"));
     assert!(cluster.state.balancing().decommissions().is_empty());
+}
+
+#[test]
+fn an_empty_node_stays_if_the_replicas_of_another_need_it() {
+    let mut cluster = Cluster::of(3, 1);
+    cluster.grow(1);
+    cluster.decommission(&[1]).unwrap();
+    assert!(cluster.decommission(&[4]).unwrap_err().to_string().contains("needs 3 replicas"));
 }
 
 #[test]

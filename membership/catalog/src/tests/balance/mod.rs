@@ -3,6 +3,7 @@
 
 mod departure;
 mod failures;
+mod partitions;
 mod planning;
 mod rebalance;
 mod scale;

@@ -100,6 +100,16 @@ fn new_nodes_get_their_share_of_the_data_without_extra_moves() {
 }
 
 #[test]
+fn weights_do_not_make_leaders_move_needlessly() {
+    let mut cluster = Cluster::of(3, 8);
+    let weigh = |id: QueueId| (id, Weight { bytes: 400_000 + id.0, rate: 0 });
+    cluster.weights = Weights::summarize(cluster.ids().into_iter().map(weigh).collect());
+    cluster.grow(1);
+    let moves = cluster.plan(Scope::default());
+    assert_eq!((copies(&moves), moves.iter().filter(|step| step.leader.is_some()).count()), (6, 2));
+}
+
+#[test]
 fn a_summary_has_the_heaviest_queues_and_the_average_of_the_rest() {
     let weigh = |n: u64| {
         (QueueId(n), Weight { bytes: if n < 10 { 1 << 30 } else { 100 }, rate: if n > 990 { 900 } else { 2 } })
