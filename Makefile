@@ -106,7 +106,7 @@ fuzz: ## Fuzz the parsers of client input (TIME=10s per target)
 
 .PHONY: simulate
 simulate: prerequisites ## Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)
-	WARREN_SEEDS=$(SEEDS) $(if $(MINUTES),WARREN_MINUTES=$(MINUTES)) $(CARGO) test $(WORKSPACE) --test sim -- the_promises disturbances --nocapture --test-threads 1
+	WARREN_SEEDS=$(SEEDS) $(if $(MINUTES),WARREN_MINUTES=$(MINUTES)) $(CARGO) test $(WORKSPACE) --test sim -- the_promises disturbances partitions_keep --nocapture --test-threads 1
 
 .PHONY: scale
 scale: prerequisites ## Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)
@@ -234,6 +234,11 @@ growth: build ## Compare workload costs at 1x and 10x size (CASES="held idle", B
 .PHONY: bench
 bench: build ## Measure the throughput and latency of a local cluster
 	tests/bench.sh "$(WARREN)"
+
+.PHONY: bench-scale-out
+bench-scale-out: build ## Benchmark message groups against a plain queue, and a partitioned queue on 3, 6 and 9 nodes
+	@deploy/prerequisites.sh python
+	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" tests/pika/scale_out.py groups partitions
 
 .PHONY: drills-versus
 drills-versus: build ## Compare failovers of Warren and RabbitMQ (installs rabbitmq-server)

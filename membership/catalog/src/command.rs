@@ -461,7 +461,7 @@ pub enum Command {
     },
     /// Moves replicas between nodes. Exists since version 8.
     Balance(Balance),
-    /// Changes the partitions of a queue (§6.12). Since version 8.
+    /// Changes the partitions of a queue (§6.11). Since version 8.
     Partitions(crate::PartitionCommand),
 }
 

@@ -9,7 +9,7 @@
 //!   de-duplicating exchanges; `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
-//! - `partitions.rs`: partitioned queues (§6.12); `standby.rs`: whether this site is a standby
+//! - `partitions.rs`: partitioned queues (§6.11); `standby.rs`: whether this site is a standby
 //! - `sharing.rs`: one copy in memory of what queues have alike
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)

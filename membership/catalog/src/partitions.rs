@@ -1,4 +1,4 @@
-//! Partitioned queues (§6.12). Each partition is a [`Queue`] of its own with the name and arguments of partition 0,
+//! Partitioned queues (§6.11). Each partition is a [`Queue`] of its own with the name and arguments of partition 0,
 //! which alone is listed in the vhost and has bindings. The number of partitions only grows.
 
 use std::collections::BTreeSet;

@@ -68,7 +68,7 @@ pub enum ToEntry {
         /// The publishes' sequence numbers.
         ranges: Vec<(u64, u64)>,
         /// The number of partitions that the leader knows, at least 1. An entry node that knows fewer ignores the
-        /// refusal, because the messages may belong to the new partitions (§6.12).
+        /// refusal, because the messages may belong to the new partitions (§6.11).
         partitions: u16,
     },
     /// An earlier publish is missing. The entry node sends everything again from this number on

@@ -96,9 +96,9 @@ rules! {
     }
     /// Those of partitioned queues.
     PARTITIONS {
-        AcceptMisrouted "§6.12" "a partition accepts messages of groups that have moved",
-        NackMisrouted "§6.12" "an entry node passes on the refusal of a leader that knows more partitions",
-        ClearEarly "§6.12" "a partition reports that it is clear while it has messages of moved groups",
+        AcceptMisrouted "§6.11" "a partition accepts messages of groups that have moved",
+        NackMisrouted "§6.11" "an entry node passes on the refusal of a leader that knows more partitions",
+        ClearEarly "§6.11" "a partition reports that it is clear while it has messages of moved groups",
     }
     /// Those of the shards that lose no message, so that only a comparison of two runs notices them.
     OBSERVABLE {

@@ -148,7 +148,7 @@ pub struct Terms {
     pub senders: Vec<Sender>,
     /// Whether batches are refused, because consumers settle single messages.
     pub refuses_batches: bool,
-    /// The positions of the messages that are refused because they belong to another partition (§6.12).
+    /// The positions of the messages that are refused because they belong to another partition (§6.11).
     pub misrouted: BTreeSet<usize>,
 }
 

@@ -250,30 +250,31 @@ impl Plan {
         if plan.step.is_empty() {
             return Err(DrillError::Plan(format!("{}: the drill has no steps", plan.name)));
         }
-        plan.check_sizes().map_err(|problem| DrillError::Plan(format!("{}: {problem}", plan.name)))?;
+        plan.check_sizes()?;
         Ok(plan)
     }
 
-    fn check_sizes(&self) -> Result<(), String> {
+    fn check_sizes(&self) -> Result<(), DrillError> {
+        let invalid = |problem: &str| Err(DrillError::Plan(format!("{}: {problem}", self.name)));
         let (mut nodes, mut has_shrunk) = (self.nodes, false);
         if !self.sizes().all(|size| (3..=MAX_NODES).contains(&size)) {
-            return Err(format!("the cluster must have 3 to {MAX_NODES} nodes"));
+            return invalid(&format!("the cluster must have 3 to {MAX_NODES} nodes"));
         }
         if self.load.partitions.is_some() && self.load.groups.is_none() {
-            return Err("`partitions` requires `groups`, because only groups keep their order".to_owned());
+            return invalid("`partitions` requires `groups`, because only groups keep their order");
         }
         if self.load.extra_queues > MAX_EXTRA_QUEUES {
-            return Err(format!("`extra-queues` must be at most {MAX_EXTRA_QUEUES}"));
+            return invalid(&format!("`extra-queues` must be at most {MAX_EXTRA_QUEUES}"));
         }
         for step in &self.step {
             match *step {
                 Step::Grow { .. } if self.network || self.disk.is_some() || has_shrunk => {
-                    return Err("`grow` cannot follow `shrink`, or be combined with `network` or `disk`".to_owned());
+                    return invalid("`grow` cannot follow `shrink`, or be combined with `network` or `disk`");
                 }
                 Step::Grow { to } if to > nodes => nodes = to,
                 Step::Shrink { to } if to < nodes => (nodes, has_shrunk) = (to, true),
                 Step::Grow { to } | Step::Shrink { to } => {
-                    return Err(format!("a step to {to} nodes does not fit a cluster of {nodes}"));
+                    return invalid(&format!("a step to {to} nodes does not fit a cluster of {nodes}"));
                 }
                 _ => {}
             }

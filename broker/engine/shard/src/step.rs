@@ -158,7 +158,7 @@ pub enum CatalogRequest {
     /// auto-delete queue without its last consumer, or was unused for longer than `x-expires`
     /// allows.
     DeleteUnused(Arc<Assignment>),
-    /// Raises the number of partitions to this count. Repeated until the catalog shows it (§6.12).
+    /// Raises the number of partitions to this count. Repeated until the catalog shows it (§6.11).
     AddPartitions(u16),
     /// Reports that this partition has no messages of groups that belong elsewhere under this count. Repeated until
     /// the catalog shows it.

@@ -1,4 +1,4 @@
-//! The leader's part in raising the number of partitions (§6.12).
+//! The leader's part in raising the number of partitions (§6.11).
 //!
 //! A leader refuses messages whose group belongs to another partition. Once those that it accepted under the old
 //! count are gone, it reports that it is *clear*, and the new partitions may deliver their groups.

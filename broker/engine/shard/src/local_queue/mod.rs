@@ -326,7 +326,7 @@ impl LocalQueue {
     /// lease of its own. With a lease the node knows every epoch whose leader may have started to
     /// deliver, so old deliveries reach nobody.
     fn entry_message(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
-        // The messages may belong to partitions that this node does not know yet. It repeats them when it does (§6.12).
+        // The messages may belong to partitions that this node does not know yet. It repeats them when it does (§6.11).
         if matches!(message, ToEntry::Refused { partitions, .. } if partitions > self.rules.partition.count)
             && !mutation::on(Mutation::NackMisrouted)
         {

@@ -1,4 +1,4 @@
-//! A partitioned queue, as the channels of this node see it (§6.12).
+//! A partitioned queue, as the channels of this node see it (§6.11).
 //!
 //! Each partition is an ordinary queue of this shard. [`Partitioned`] stands between the channels and the
 //! partitions' client sides: it distributes requests and merges replies. Confirms name the whole queue.

@@ -1,4 +1,4 @@
-//! Keeps the order of a publisher's messages when partitions are added (§6.12).
+//! Keeps the order of a publisher's messages when partitions are added (§6.11).
 //!
 //! A publish in flight may belong to a group that has just moved to a new partition. Its old partition has either
 //! stored it already or will refuse it. The session's later publishes wait until that is known, and refused
