@@ -27,7 +27,9 @@ impl WrittenDeliveries {
     /// Records a delivery that was added to the output.
     #[inline]
     pub(crate) fn add(&mut self, queue: QueueId, consumer: ConsumerKey) {
-        match self.turn.iter_mut().rev().find(|known| known.consumer.number == consumer.number) {
+        // A consumer of a partitioned queue has a window at each partition.
+        match self.turn.iter_mut().rev().find(|known| (known.consumer.number, known.queue) == (consumer.number, queue))
+        {
             Some(known) => known.count += 1,
             None => self.turn.push(Deliveries { queue, consumer, count: 1 }),
         }
@@ -77,5 +79,19 @@ mod tests {
             unreachable!("{reports:?}")
         };
         assert_eq!((first.number, second.number), (1, 2));
+    }
+
+    #[test]
+    fn each_partition_is_credited_with_its_own_deliveries() {
+        let key = ConsumerKey { process: PROCESS, connection: 1, channel: 1, number: 1 };
+        let (mut written, mut batch) = (WrittenDeliveries::default(), Batch::default());
+        [0, 3, 3].into_iter().for_each(|partition| written.add(QueueId(7).with_partition(partition), key));
+        written.end_turn(1);
+        written.report(1, &mut batch);
+        let reports = batch.take();
+        let [(first, Local::Written(_, 1)), (second, Local::Written(_, 2))] = &reports[..] else {
+            unreachable!("{reports:?}")
+        };
+        assert_eq!((first.partition(), second.partition()), (0, 3));
     }
 }
