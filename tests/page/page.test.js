@@ -51,6 +51,17 @@ test('login checks the password and sets a protected session cookie', async () =
   await cluster.api('DELETE', 'queues/%2F/mine');
 });
 
+test('a partitioned queue is listed once, and its view shows each partition', async () => {
+  await cluster.api('PUT', 'queues/%2F/spread', { durable: true, arguments: { 'x-partitions': 3 } });
+  await view(page, base(), 'queue/%2F/spread');
+  const leaders = () => page.getByRole('region', { name: 'Partitions' }).last().getByRole('link').allInnerTexts();
+  await until('all partitions are shown', async () => (await leaders()).length === 3);
+  assert.deepEqual((await leaders()).sort(), ['node-1', 'node-2', 'node-3']);
+  await view(page, base(), 'queues');
+  await page.getByRole('row').filter({ hasText: 'spread' }).getByText('3 partitions').waitFor();
+  await cluster.api('DELETE', 'queues/%2F/spread');
+});
+
 test('a queue with message groups lists the deepest and the oldest', async () => {
   await cluster.api('PUT', 'queues/%2F/grouped', { durable: true, arguments: { 'x-message-groups': true } });
   for (const group of ['early', HOSTILE, HOSTILE]) {

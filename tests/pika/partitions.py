@@ -4,12 +4,13 @@ import collections
 import contextlib
 import json
 import pathlib
+import subprocess
 import tempfile
 import threading
 import unittest
 
 import pika
-from cluster import BROKEN_OFF, Cluster, NotYet, eventually
+from cluster import BROKEN_OFF, WARREN, Cluster, NotYet, eventually
 from standby import command, follow, standby
 
 GROUPS = 24
@@ -90,7 +91,9 @@ class Partitions(unittest.TestCase):
 
     def declare(self, name, **arguments):
         channel = connect(self.nodes[0])
-        channel.queue_declare(name, durable=True, arguments={key.replace("_", "-"): arguments[key] for key in arguments})
+        channel.queue_declare(
+            name, durable=True, arguments={key.replace("_", "-"): arguments[key] for key in arguments}
+        )
         return channel
 
     def test_clients_see_one_queue(self):
@@ -125,7 +128,9 @@ class Partitions(unittest.TestCase):
         for _ in range(30):
             consumer.basic_ack(next(deliveries)[0].delivery_tag)
         next(deliveries)
-        row = row_with(self.nodes[0], "fair", "one message held", lambda row: (row["ready"], row["unacked"]) == (209, 1))
+        row = row_with(
+            self.nodes[0], "fair", "one message held", lambda row: (row["ready"], row["unacked"]) == (209, 1)
+        )
         self.assertEqual(row["consumers"], 1)
         for old, new in zip(before, row["partitions"], strict=True):
             self.assertTrue(new["ready"] < old["ready"] or old["ready"] == 0, f"partition {old['partition']} starves")
@@ -146,6 +151,19 @@ class Partitions(unittest.TestCase):
             consumer.basic_ack(held.pop(0))
         self.assertLessEqual(most, 3)
         consumer.connection.close()
+
+    def test_consumers_keep_receiving_beyond_their_delivery_windows(self):
+        uris = [f"--uri=amqp://guest:guest@{node.host}:{node.port}" for node in self.nodes]
+        load = [
+            "--partitions=6",
+            "--publishers=3",
+            "--consumers=2",
+            "--size=100",
+            "--fill=150000",
+            "--queue-prefix=windows",
+        ]
+        result = subprocess.run([WARREN, "bench", "--json", *uris, *load], capture_output=True, check=False)
+        self.assertEqual((json.loads(result.stdout)["delivered"], result.returncode), (150_000, 0))
 
     def test_exclusive_consumers_deletion_and_dead_letters(self):
         self.declare("dead")
@@ -181,7 +199,9 @@ class Partitions(unittest.TestCase):
         publisher = threading.Thread(target=send, args=(channel, "growing", range(120, 600)))
         publisher.start()
         set_policy(self.cluster, "growing", {"partitions": 3})
-        self.assertEqual([part["holds_groups"] for part in partitions(self.nodes[1], "growing", 3)], [False, True, True])
+        self.assertEqual(
+            [part["holds_groups"] for part in partitions(self.nodes[1], "growing", 3)], [False, True, True]
+        )
         consumer = connect(self.nodes[2])
         received = receive(consumer, "growing", 200, prefetch=1)
         set_policy(self.cluster, "growing", {"partitions": 8})

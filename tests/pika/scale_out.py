@@ -1,6 +1,6 @@
 """Benchmarks of message groups and partitioned queues, as ratios within one run.
 
-    scale_out.py groups partitions
+Usage: scale_out.py groups partitions
 """
 
 import argparse
@@ -22,7 +22,9 @@ def cpu_seconds(node) -> float:
 def bench(cluster: Cluster, **options) -> dict:
     uris = [word for node in cluster.nodes for word in ("--uri", f"amqp://guest:guest@{node.host}:{node.port}")]
     words = [word for name, value in options.items() for word in (f"--{name.replace('_', '-')}", str(value))]
-    return json.loads(subprocess.run([WARREN, "bench", "--json", *uris, *words], capture_output=True, check=True).stdout)
+    return json.loads(
+        subprocess.run([WARREN, "bench", "--json", *uris, *words], capture_output=True, check=True).stdout
+    )
 
 
 def groups(runs: int, size: int) -> None:
@@ -34,8 +36,11 @@ def groups(runs: int, size: int) -> None:
             plain.append(bench(cluster, **load)["deliver_rate"])
             grouped.append(bench(cluster, **load, groups=10_000)["deliver_rate"])
     ratios = sorted(with_groups / without for with_groups, without in zip(grouped, plain, strict=True))
-    print(f"plain queue: {statistics.median(plain):,.0f} deliveries/s; 10,000 groups: {statistics.median(grouped):,.0f}; "
-          f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+    print(
+        f"{size} B: plain queue: {statistics.median(plain):,.0f} deliveries/s; "
+        f"10,000 groups: {statistics.median(grouped):,.0f}; "
+        f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+    )
 
 
 def busiest(cluster: Cluster, **options) -> float:
