@@ -97,7 +97,7 @@ impl Replica {
         }
     }
 
-    /// Whether [`Event::Idle`] would release the log.
+    /// Whether [`Event::Idle`](crate::step::Event::Idle) would release the log.
     #[must_use]
     pub fn has_settled_log(&self) -> bool {
         !self.stopped && self.is_quiet() && self.state.has_settled_log()
@@ -197,7 +197,7 @@ impl Replica {
         self.state.is_compacting()
     }
 
-    /// Whether the replica needs no [`Event::Tick`] until another event or proposal comes.
+    /// Whether the replica needs no [`Event::Tick`](crate::step::Event::Tick) until another event or proposal comes.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         match &self.role {
