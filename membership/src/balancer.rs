@@ -21,7 +21,7 @@ const IDLE: Duration = Duration::from_millis(250);
 /// How long a change of the catalog or of Raft's membership may take. The next pass tries again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What this node has observed of the others. Followers keep it too, so that the timers survive a change
+/// The observed liveness of the other nodes. Followers track it too, so that the timers survive a change
 /// of the controller.
 struct Observations {
     live: BTreeSet<Process>,

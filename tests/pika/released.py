@@ -280,7 +280,7 @@ def main() -> None:
     elif given.upgrade:
         upgrade(given.upgrade)
     else:
-        # The ports that the folders name are free in a network of one's own.
+        # The ports in the data directories' configuration are free in a private network namespace.
         if enter():
             for folders in sorted(FOLDERS.glob("*.tar.xz")):
                 open_again(folders)

@@ -16,7 +16,7 @@ const REPORT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Args {
-    /// The names of the nodes. Name all of them at once, so that no replica moves twice.
+    /// The names of the nodes. Name them in one command, so that no replica moves twice.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Limit the bytes per second that each node sends to new replicas, such as 20MiB.

@@ -31,7 +31,7 @@ pub enum DrillError {
     /// Something that the drill needs, such as mirrors in sync, took too long.
     #[error("timed out after {seconds} s waiting for {what}")]
     Timeout {
-        /// What the drill waited for.
+        /// The condition that the drill waited for.
         what: &'static str,
         /// How long it waited.
         seconds: u64,
@@ -95,7 +95,7 @@ pub enum FaultError {
     /// A change of the cluster did not finish in time.
     #[error("timed out after {seconds} s waiting for {what}")]
     Timeout {
-        /// What the drill waited for.
+        /// The condition that the drill waited for.
         what: &'static str,
         /// How long it waited.
         seconds: u64,

@@ -61,7 +61,7 @@ struct Execution<'a, C> {
     rates: Rates,
     /// Takeovers that may have lost messages, as reported by the cluster, by epoch.
     takeovers: BTreeMap<u64, UncleanRow>,
-    /// What the nodes held at the last [`Step::Balanced`], and the failures of all such steps.
+    /// The nodes' loads at the last [`Step::Balanced`], and the failures of all such steps.
     loads: Vec<NodeLoadRow>,
     failures: Vec<String>,
 }

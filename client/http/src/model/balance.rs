@@ -44,7 +44,7 @@ pub struct BalanceView {
     pub moves: Vec<MoveRow>,
 }
 
-/// What a node holds.
+/// The load of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLoadRow {
     /// The node.

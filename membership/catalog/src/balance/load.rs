@@ -91,7 +91,7 @@ impl Weights {
     }
 }
 
-/// What one node holds.
+/// The load of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Queues with a replica on the node.

@@ -7,7 +7,7 @@ use super::{Replica, Role};
 use crate::queue_state::QueueState;
 use crate::types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version};
 
-/// What a mirror is doing, as its leader sees it.
+/// The state of a mirror, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MirrorState {
     /// Not in contact.
@@ -33,7 +33,7 @@ pub struct MirrorStatus {
     pub durable: Option<Index>,
     /// Whether the applied catalog has it in the in-sync set.
     pub in_sync: bool,
-    /// What it is doing.
+    /// Its replication state.
     pub state: MirrorState,
     /// For how long (µs) the oldest entry that it has not confirmed has been waiting.
     pub behind: u64,
@@ -87,7 +87,7 @@ impl Replica {
         self.state.log.last()
     }
 
-    /// The entry that holds, or will hold, every proposal that somebody waits for. The leader may
+    /// The entry that holds, or will hold, every proposal that a client waits for. The leader may
     /// still be gathering it (§4.1).
     #[must_use]
     pub fn last_awaited(&self) -> Index {

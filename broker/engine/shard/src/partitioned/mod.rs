@@ -53,7 +53,7 @@ impl Context<'_> {
     }
 }
 
-/// What this node knows of one partition.
+/// This node's view of one partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
     is_leaderless: bool,

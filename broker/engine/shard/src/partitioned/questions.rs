@@ -11,7 +11,7 @@ use warren_replication::types::{Epoch, Version};
 use super::{ChannelKey, Context, Partitioned};
 use crate::step::{Local, ToChannel};
 
-/// What a channel has asked for.
+/// The kind of a channel's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     Count,

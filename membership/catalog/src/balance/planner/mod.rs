@@ -22,7 +22,7 @@ use super::steps::leader_of;
 use super::{Conditions, QueueMove, Weights};
 use crate::{Queue, State};
 
-/// What a rebalance may move.
+/// The queues and roles that a rebalance may move.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scope<'a> {
     /// Only the queues of this virtual host are counted and moved.
@@ -36,7 +36,7 @@ pub struct Scope<'a> {
     pub counts_only: bool,
 }
 
-/// What a node is to a queue. Both are balanced in the same way.
+/// A node's role in a queue. Both are balanced in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Replica,
