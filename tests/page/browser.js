@@ -95,7 +95,7 @@ export async function wrongPlurals(page) {
   const text = await page.locator('body').innerText();
   // The lookbehind skips digits that end a name (node-1) or a larger number.
   const phrases = text.matchAll(
-    new RegExp(`(?<![\\w.:\\u202f-])(\\d[\\d\\u202f]*) (?:${NOUNS})(s?)\\b(?! leaders)`, 'g'),
+    new RegExp(`(?<![\\w.:\\u202f-])(\\d[\\d\\u202f]*) (?:${NOUNS})(s?)\\b(?! leaders| groups)`, 'g'),
   );
   return [...phrases].filter(([, number, suffix]) => (number === '1') === (suffix === 's')).map(([phrase]) => phrase);
 }

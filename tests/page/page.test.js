@@ -493,7 +493,7 @@ test('a view that is opened while the node is unreachable loads when the node is
   await other.getByRole('link', { name: 'Exchanges', exact: true }).first().click();
   await other.getByText('is not responding. Showing data from').waitFor();
   await other.unroute('**');
-  await other.getByRole('link', { name: 'amq.topic' }).waitFor();
+  await other.getByRole('link', { name: 'amq.topic' }).first().waitFor();
   assert.equal(await other.locator('#away').innerText(), '');
   assert.deepEqual(other.wrong, []);
 });

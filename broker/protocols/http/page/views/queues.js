@@ -139,6 +139,7 @@ export const FIELDS = [
   'in_sync',
   'trailing',
   'lagging',
+  'partitions',
   'policy',
   'durable',
   'auto_delete',
