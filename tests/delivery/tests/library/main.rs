@@ -1,5 +1,4 @@
-//! `warren-client` with a cluster of real nodes. All tests share it, also while one of them kills
-//! a node.
+//! `warren-client` with a cluster of real nodes. Tests share it, unless they kill a node.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod consuming;

@@ -36,18 +36,31 @@ fn place() -> Arc<Place> {
     if let Some(place) = shared.upgrade() {
         return place;
     }
+    let place = new_place();
+    *shared = Arc::downgrade(&place);
+    place
+}
+
+fn new_place() -> Arc<Place> {
     // This fails if an earlier cluster has installed it.
     let _ = tracing_subscriber::fmt().with_test_writer().with_env_filter("warn").try_init();
     let folder = tempfile::Builder::new().prefix("warren-library-").tempdir().unwrap();
     let cluster = Cluster::start(&program(), folder.path(), "").unwrap();
     let uris = cluster.uris.join(",");
-    let place = Arc::new(Place { cluster: Mutex::new(cluster), uris, _folder: folder });
-    *shared = Arc::downgrade(&place);
-    place
+    Arc::new(Place { cluster: Mutex::new(cluster), uris, _folder: folder })
 }
 
-/// The cluster and a connection to it, once it has these queues.
+/// The shared cluster and a connection to it, once it has these queues.
 pub(crate) async fn broker(queues: &[&str]) -> (Arc<Place>, Broker) {
+    connect(place, queues).await
+}
+
+/// Like [`broker`], with a separate cluster for a test that stops nodes.
+pub(crate) async fn own_broker(queues: &[&str]) -> (Arc<Place>, Broker) {
+    connect(new_place, queues).await
+}
+
+async fn connect(place: fn() -> Arc<Place>, queues: &[&str]) -> (Arc<Place>, Broker) {
     let place = tokio::task::spawn_blocking(place).await.unwrap();
     let topology = queues.iter().fold(Topology::new(), |topology, queue| topology.queue(*queue));
     let broker = eventually("a cluster that serves", async || {
@@ -81,7 +94,7 @@ pub(crate) async fn deliveries(broker: &Broker, ids: &[&str]) -> Vec<Delivery> {
     let (mut received, mut deliveries) = (Received::from(broker, &queue), Vec::new());
     while deliveries.len() < ids.len() {
         let delivery = received.next().await;
-        // Another test kills a node, which causes redeliveries.
+        // A failover on a busy machine causes redeliveries.
         if delivery.message_id() == ids[deliveries.len()] {
             deliveries.push(delivery);
         }

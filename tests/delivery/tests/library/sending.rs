@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use warren_client::{Message, SendError, Topology};
 
-use crate::place::{Received, broker, eventually};
+use crate::place::{Received, broker, eventually, own_broker};
 
 #[tokio::test]
 async fn without_a_queue_a_message_is_unroutable() {
@@ -49,7 +49,7 @@ async fn a_full_queue_refuses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_loses_nothing() {
     const MESSAGES: u32 = 2000;
-    let (place, broker) = broker(&["sending.killed"]).await;
+    let (place, broker) = own_broker(&["sending.killed"]).await;
     let killed = std::sync::Arc::new(tokio::sync::Notify::new());
     let sending = {
         let (broker, killed) = (broker.clone(), killed.clone());
