@@ -1,6 +1,6 @@
 //! Reads entries of logs that are no longer in memory, for mirrors that are behind and for
 //! consumers of long queues. Two threads do this for the whole node, so that a turn never waits for
-//! the disk, and the disk never gets too many reads at once. A third does the reads that are subject to
+//! the disk, and the number of concurrent reads is bounded. A third does the reads that are subject to
 //! the bandwidth limit of moves.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The queue itself: which messages are ready, held or leaving, and whether it is open after a
 //! takeover. `demands` applies the queue's rules to messages, `reserved` handles messages reserved
-//! for other sites, `resting` those that nobody gets for a while, and `notices` knows which messages
-//! publishers want to hear of. `groups` has the operations for message groups.
+//! for other sites, `resting` those held until a later time, and `notices` tracks the messages that
+//! publishers have requested notices for. `groups` has the operations for message groups.
 //!
 //! A message is in exactly one place: *ready* (nobody has it), *held* (a consumer or a get has it),
 //! or *leaving* (its settle or return is on its way into the log). It is leaving until that record

@@ -1,4 +1,4 @@
-//! What the rules of a queue need to know about its messages: priority, due time, body size, group and
+//! The message metadata that a queue's rules need: priority, due time, body size, group and
 //! deduplication key. It is read from each entry when that commits. For inherited messages, and for entries
 //! that are no longer in memory, it is learned by reading the log in order. Messages become ready in order, so
 //! those behind an unread one wait for it.

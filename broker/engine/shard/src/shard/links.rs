@@ -8,8 +8,8 @@ use super::Shard;
 use crate::local_queue::{Concern, LocalQueue};
 use crate::step::Effects;
 
-/// When a link comes up, at most this many queues use it in one turn. All of them at once would say
-/// more than a link should buffer.
+/// When a link comes up, at most this many queues use it in one turn. The messages of all
+/// queues together would exceed the link's buffer.
 const GREETED: usize = 1_000;
 
 impl Shard {
