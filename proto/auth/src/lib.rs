@@ -1,0 +1,1 @@
+//! External authentication backends: LDAP directories and HTTP services.
