@@ -4,6 +4,7 @@
 
 mod address;
 mod balancing;
+pub mod control;
 mod error;
 mod lenient;
 mod load;

@@ -87,6 +87,7 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
         ("policy.file", &mut config.policy.file),
         ("cluster.secret-file", &mut config.cluster.secret_file),
         ("http.drills", &mut config.http.drills),
+        ("control.socket", &mut config.control.socket),
         ("tls.certificate", &mut config.tls.certificate),
         ("tls.key", &mut config.tls.key),
         ("tls.authorities", &mut config.tls.authorities),

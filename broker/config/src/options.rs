@@ -24,6 +24,8 @@ pub struct Config {
     pub membership: MembershipConfig,
     /// Management API, metrics and health.
     pub http: HttpConfig,
+    /// Local administration without a login.
+    pub control: crate::control::ControlConfig,
     /// The node's cluster, and how the node finds it.
     pub cluster: ClusterConfig,
     /// Moving replicas between nodes.
