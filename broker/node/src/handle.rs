@@ -305,6 +305,10 @@ impl Control for Node {
         self.awaits_peers.load(Relaxed)
     }
 
+    fn is_starting(&self) -> bool {
+        *self.stage.lock() == Stage::Starting
+    }
+
     fn certificates(&self) -> Vec<Certificate> {
         let Config { tls, http, .. } = &self.config;
         let presented = [(SECURED, &tls.certificate), (HTTPS, &http.certificate)].into_iter();

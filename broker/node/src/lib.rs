@@ -144,7 +144,11 @@ pub fn run(config: Config, log: LogLines, stop: Boxed<()>) -> Boxed<Result<(), N
 
 type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;
 
-async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(), NodeError> {
+async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), NodeError> {
+    // Declared first, so that the socket disappears last: `rabbitmqctl shutdown` waits for that.
+    let requested = CancellationToken::new();
+    let mut control = settings::control(&config, requested.clone())?;
+    let mut stop = std::pin::pin!(requested.run_until_cancelled(signal));
     // Listeners come first, so that a wrong address is reported before anything else happens.
     let trust = settings::trust(&config)?;
     let peer = bind("peer.listen", config.peer.listen).await?;
@@ -166,7 +170,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
         opened = data_directory::open(&config, shares.store, &waits) => opened?,
-        () = &mut stop => return Ok(()),
+        _ = &mut stop => return Ok(()),
     };
     let membership = Membership::open(
         settings::membership(&config, &peer, &http, amqp_listeners.first(), trust.clone()).await?,
@@ -222,6 +226,9 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
         settings::http(config, &database),
         trust.clone(),
     );
+    if let Some(control) = &mut control {
+        control.attach(&api);
+    }
     if let Some(https) = https.clone() {
         tasks.spawn(async move { https.server.follow().await });
     }
@@ -237,7 +244,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
         CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_stats(), bandwidth);
     tokio::select! {
         joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => joined?,
-        () = &mut stop => return Ok(()),
+        _ = &mut stop => return Ok(()),
     }
     let cluster = membership.cluster().ok_or(MembershipError::Stopped)?;
     events::follow(&membership, &shards);
@@ -264,7 +271,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
         // A node that has nothing to create proceeds to the orderly shutdown below.
         biased;
         created = first_start::ensure(&node) => created?,
-        () = &mut stop => return Ok(()),
+        _ = &mut stop => return Ok(()),
     }
     let data = config.node.data.clone();
     let (lag, lagging) = watch::channel(None);
@@ -316,7 +323,7 @@ async fn serve(config: Config, log: LogLines, mut stop: Boxed<()>) -> Result<(),
     info!(node = config.node.name, "serving");
 
     let ended = tokio::select! {
-        () = &mut stop => Ok(()),
+        _ = &mut stop => Ok(()),
         () = membership.dismissed() => {
             info!("this node is decommissioned and leaves the cluster; empty its data directory before reusing it");
             Ok(())

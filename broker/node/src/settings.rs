@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use warren_catalog::VOTES_ONLY;
 use warren_clients::listener::Listener;
 use warren_clients::report::Tuning;
 use warren_clients::tls;
 use warren_config::{BalancingConfig, Config};
-use warren_http::Encryption;
+use warren_http::{ControlSocket, Encryption};
 use warren_membership::{AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
 use warren_tls::ServerFiles;
@@ -213,7 +214,19 @@ pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren
         public_metrics: http.public_metrics,
         trusted_proxies: http.trusted_proxies.clone(),
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
+        has_control_socket: config.control.socket.is_some(),
     }
+}
+
+/// Opens the control socket, if the node has one. A stop request cancels `stop`.
+pub(super) fn control(config: &Config, stop: CancellationToken) -> Result<Option<ControlSocket>, NodeError> {
+    let Some(path) = &config.control.socket else { return Ok(None) };
+    let socket = ControlSocket::open(path, &config.node.name, &config.node.data, stop);
+    socket.map(Some).map_err(|error| NodeError::Address {
+        option: "control.socket",
+        value: path.display().to_string(),
+        error,
+    })
 }
 
 #[cfg(test)]

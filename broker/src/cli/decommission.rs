@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use warren_config::{Period, Size};
-use warren_http_client::model::{BalanceView, DecommissionRequest, DecommissionRow, DrainView};
+use warren_http_client::model::{BalanceView, DecommissionRequest, DecommissionRow, DrainView, resolve_node};
 use warren_replication::plural;
 
 use super::client::{Client, ClientError, encode};
@@ -38,7 +38,11 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let request = DecommissionRequest { nodes: args.names.clone(), bandwidth: args.bandwidth.map(Size::get) };
+    let before: BalanceView = client.get("/api/balance", &[])?;
+    let known = || before.nodes.iter().map(|node| node.name.as_str());
+    let names: Vec<String> =
+        args.names.iter().map(|name| resolve_node(known(), name).unwrap_or(name).to_owned()).collect();
+    let request = DecommissionRequest { nodes: names.clone(), bandwidth: args.bandwidth.map(Size::get) };
     client.post::<()>("/api/balance/decommission", &request)?;
     let (deadline, mut reported) = (Instant::now() + args.timeout.get(), None);
     let mut is_emptied = false;
@@ -50,10 +54,9 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
             }
             view => view?,
         };
-        let rows: Vec<&DecommissionRow> =
-            view.decommissions.iter().filter(|row| args.names.contains(&row.node)).collect();
+        let rows: Vec<&DecommissionRow> = view.decommissions.iter().filter(|row| names.contains(&row.node)).collect();
         if rows.is_empty() {
-            return conclude(&view, &args.names);
+            return conclude(&view, &names);
         }
         is_emptied = rows.iter().all(|row| row.remaining == 0);
         let is_late = Instant::now() >= deadline;

@@ -1,9 +1,10 @@
 //! A blocking client for the HTTP API, and the JSON types that it shares with the server.
 
 pub mod model;
+mod socket;
 
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base64::Engine;
@@ -16,6 +17,7 @@ use ureq::{Agent, AsSendBody, SendBody};
 use warren_config::Secret;
 
 use crate::model::{ErrorBody, WARREN_JSON};
+pub use crate::socket::MAX_SOCKET_PATH;
 
 /// The server closes a connection, and the client aborts a stream, after this long without traffic.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -115,6 +117,14 @@ impl Client {
         let agent = agent.map(|config| config.build().new_agent());
         let secret = STANDARD.encode(format!("{}:{}", target.username, target.password.expose()));
         Self { agent, base, authorization: format!("Basic {secret}").into() }
+    }
+
+    /// Creates a client for the control socket of a node on this machine, which needs no login.
+    #[must_use]
+    pub fn over_socket(path: &Path, timeout: Duration) -> Self {
+        let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(timeout));
+        let agent = socket::agent(config.max_redirects(0).proxy(None).build(), path);
+        Self { agent: Ok(agent), base: "http://localhost".to_owned(), authorization: Secret::default() }
     }
 
     /// `GET` a path with query parameters.

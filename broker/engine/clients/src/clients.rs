@@ -1,9 +1,13 @@
 //! The state that all client connections of a node share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{
+    AtomicBool, AtomicU64,
+    Ordering::{Relaxed, SeqCst},
+};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use warren_broker::operations::Access;
 use warren_broker::ports::Broker;
 
 use crate::registry::Registry;
@@ -17,6 +21,7 @@ pub struct Clients {
     last_connection_id: AtomicU64,
     last_request_id: AtomicU64,
     sockets: Arc<Semaphore>,
+    maintenance: AtomicBool,
 }
 
 impl Clients {
@@ -25,7 +30,15 @@ impl Clients {
     pub fn new(broker: Arc<dyn Broker>, registry: Arc<Registry>, settings: Settings) -> Arc<Self> {
         let sockets = Arc::new(Semaphore::new(settings.max_sockets().min(Semaphore::MAX_PERMITS)));
         let (last_connection_id, last_request_id) = Default::default();
-        Arc::new(Self { broker, registry, settings, last_connection_id, last_request_id, sockets })
+        Arc::new(Self {
+            broker,
+            registry,
+            settings,
+            last_connection_id,
+            last_request_id,
+            sockets,
+            maintenance: false.into(),
+        })
     }
 
     /// The node that the clients are connected to.
@@ -38,6 +51,24 @@ impl Clients {
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
+    }
+
+    /// Begins or ends maintenance mode, which closes and rejects the connections of clients, but not of links.
+    pub fn set_maintenance(&self, on: bool) {
+        self.maintenance.store(on, SeqCst);
+        self.registry.close(|_, access| self.maintenance_refusal(access));
+    }
+
+    /// Whether the node is in maintenance mode.
+    #[must_use]
+    pub fn is_under_maintenance(&self) -> bool {
+        self.maintenance.load(SeqCst)
+    }
+
+    /// The reason for a client that maintenance mode rejects.
+    pub(crate) fn maintenance_refusal(&self, access: &Access) -> Option<String> {
+        let is_rejected = self.is_under_maintenance() && !access.is_link();
+        is_rejected.then(|| "this node is in maintenance mode: connect to another node".to_owned())
     }
 
     /// The limits and timeouts.

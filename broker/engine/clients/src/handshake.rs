@@ -212,7 +212,8 @@ impl Handshake {
         {
             let catalog = broker.catalog();
             access.check_vhost(&catalog).map_err(OpenError::AccessRefused)?;
-            if let Some(reason) = access.turned_away(&catalog, &settings.cluster_name, node) {
+            let turned_away = access.turned_away(&catalog, &settings.cluster_name, node);
+            if let Some(reason) = turned_away.or_else(|| self.clients.maintenance_refusal(&access)) {
                 return Err(OpenError::Redirected(reason));
             }
         }

@@ -8,6 +8,7 @@
 //!
 //! A module imports only modules that are listed after it:
 //!
+//! - `control`: the control socket, which serves the API to the local operator without a login
 //! - `server`: serves the routers on the listeners
 //! - `routes`: the route table, from which the router and the OpenAPI document are built
 //! - `handlers`: one module per resource
@@ -19,6 +20,7 @@
 
 mod auth;
 mod coalesce;
+mod control;
 mod dialect;
 mod error;
 mod handlers;
@@ -34,6 +36,7 @@ mod state;
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests;
 
+pub use control::ControlSocket;
 pub use listener::Encryption;
 pub use server::{Server, starting};
 pub use state::{Certificate, Control, Services, Settings};

@@ -74,6 +74,10 @@ impl Server {
         Self(Api::new(services, settings, trust))
     }
 
+    pub(crate) const fn api(&self) -> &Api {
+        &self.0
+    }
+
     /// Serves clients until the task is dropped. `metrics` is an additional listener for scrapers only.
     ///
     /// # Errors

@@ -52,6 +52,9 @@ pub trait Control: Send + Sync {
     /// Whether the node cannot serve until an orchestrator starts more nodes.
     fn awaits_peers(&self) -> bool;
 
+    /// Whether the node has not finished its start.
+    fn is_starting(&self) -> bool;
+
     /// The certificates that listeners present.
     fn certificates(&self) -> Vec<Certificate>;
 
@@ -86,6 +89,8 @@ pub struct Settings {
     pub trusted_proxies: Vec<Network>,
     /// The directory of the local test cluster, if drills may inject faults into this node.
     pub drills: Option<PathBuf>,
+    /// Whether the node has a control socket.
+    pub has_control_socket: bool,
 }
 
 /// The state that all handlers share.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod balance;
+mod control;
 mod drills;
 mod groups;
 mod queues;
@@ -15,6 +16,7 @@ use warren_config::Secret;
 
 pub use backup::*;
 pub use balance::*;
+pub use control::*;
 pub use drills::*;
 pub use groups::*;
 pub use queues::*;

@@ -16,7 +16,7 @@ use warren_catalog::{Owner, State};
 
 use crate::auth::audit::Entry;
 use crate::auth::authentication::{authenticate, log_in, log_refusal};
-use crate::auth::{audit, passive};
+use crate::auth::{audit, operator, passive};
 use crate::dialect::FirstDialect;
 use crate::error::{ApiError, refusal};
 use crate::peers;
@@ -151,7 +151,7 @@ impl User {
 
     /// Whether the catalog defines the user, and not an access token.
     pub(crate) fn is_internal(&self) -> bool {
-        self.principal.grants().is_none()
+        self.principal.user().is_some() && self.principal.grants().is_none()
     }
 
     /// The user as the owner of a link.
@@ -161,7 +161,10 @@ impl User {
 
     /// The user's access to a virtual host, for the operations that all protocols share.
     pub(crate) fn access(&self, vhost: &str) -> Access {
-        Access::of(Identity { name: self.name.clone(), grants: self.principal.grants().cloned() }, vhost)
+        match &self.principal {
+            Principal::User(identity) => Access::of(identity.clone(), vhost),
+            Principal::Operator => Access::link(Principal::Operator, vhost),
+        }
     }
 
     /// The owner for operations over HTTP. There is no connection 0, so no exclusive queue belongs
@@ -203,10 +206,14 @@ async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> Result<
     if tag == Tag::Monitoring && parts.extensions.get::<FirstDialect>().is_some() {
         tag = Tag::Management;
     }
-    let (identity, authorization) = authenticate(parts, api).await?;
-    let tags = check_tag(api, parts, &identity, tag)?;
-    let name = identity.name.clone();
-    let user = User { name, tags, authorization, principal: Principal::User(identity), action: rule.action() };
+    let user = if operator::is_operator(api, parts) {
+        local_operator(parts, rule)
+    } else {
+        let (identity, authorization) = authenticate(parts, api).await?;
+        let tags = check_tag(api, parts, &identity, tag)?;
+        let name = identity.name.clone();
+        User { name, tags, authorization, principal: Principal::User(identity), action: rule.action() }
+    };
     match rule.scope {
         Scope::Cluster | Scope::Metrics => {}
         Scope::Peers if peers::is_from_node(&*api.cluster, route, parts) => {}
@@ -227,6 +234,20 @@ async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> Result<
     passive::check_request(api, parts)?;
     parts.extensions.insert(user);
     Ok(())
+}
+
+/// The user for a request of the control socket, which the audit log names too.
+fn local_operator(parts: &Parts, rule: Rule) -> User {
+    if let Some(entry) = parts.extensions.get::<Entry>() {
+        entry.set_user(operator::NAME);
+    }
+    User {
+        name: operator::NAME.to_owned(),
+        tags: Tag::Administrator.granted_by().iter().map(|tag| (*tag).to_owned()).collect(),
+        authorization: operator::AUTHORIZATION.to_owned(),
+        principal: Principal::Operator,
+        action: rule.action(),
+    }
 }
 
 async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> Result<Option<String>, ApiError> {

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod authentication;
+pub(crate) mod operator;
 mod passive;
 pub(crate) mod sessions;
 

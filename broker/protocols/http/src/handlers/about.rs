@@ -18,8 +18,8 @@ use crate::auth::access::log_in_to_page;
 use crate::auth::authentication::log_in;
 use crate::auth::{User, sessions};
 use crate::error::ApiError;
-use crate::handlers::messages;
 use crate::handlers::queues::change;
+use crate::handlers::{messages, nodes};
 use crate::listing::Listing;
 use crate::request::Query;
 use crate::state::Api;
@@ -118,7 +118,7 @@ pub(crate) async fn forget_attempts(
 }
 
 fn known(api: &Api, node: &str) -> Result<(), ApiError> {
-    match api.cluster.catalog().node_named(node) {
+    match nodes::find(&api.cluster.catalog(), node) {
         Some(_) => Ok(()),
         None => Err(ApiError::missing(format!("no node '{node}' in the cluster"))),
     }

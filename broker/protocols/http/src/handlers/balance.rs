@@ -20,6 +20,7 @@ use warren_service::node_name;
 
 use crate::auth::User;
 use crate::error::ApiError;
+use crate::handlers::nodes;
 use crate::request::Query;
 use crate::state::Api;
 
@@ -170,7 +171,7 @@ pub(crate) async fn decommission(user: User, Shared(api): Shared<Api>, bytes: By
         let catalog = api.cluster.catalog();
         catalog.check_moves_replicas()?;
         let find = |name: String| {
-            let node = catalog.node_named(&name).map(Node::id);
+            let node = nodes::find(&catalog, &name).map(Node::id);
             node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))
         };
         body.texts("nodes").unwrap_or_default().into_iter().map(find).collect::<Result<_, _>>()?

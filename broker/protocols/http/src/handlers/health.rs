@@ -15,13 +15,20 @@ use warren_replication::types::NodeId;
 
 use crate::auth::User;
 use crate::error::ApiError;
+use crate::handlers::nodes::find_row;
 use crate::state::Api;
 
 /// Whether the node serves clients.
 pub(crate) async fn serving(Shared(api): Shared<Api>) -> Result<Json<HealthView>, ApiError> {
-    match api.cluster.health() {
-        Ok(()) => Ok(Json(view(&api))),
-        Err(reason) => Err(reason.into()),
+    check_serving(&api).map(|()| Json(view(&api)))
+}
+
+/// Fails if a load balancer must not send clients to this node.
+pub(crate) fn check_serving(api: &Api) -> Result<(), ApiError> {
+    api.cluster.health()?;
+    match api.clients.is_under_maintenance() {
+        true => Err(ApiError::unavailable(format!("{} is in maintenance mode", api.cluster.name()))),
+        false => Ok(()),
     }
 }
 
@@ -40,10 +47,8 @@ pub(crate) async fn live() -> Json<Value> {
 
 /// Succeeds if the node serves clients, or if an orchestrator must start more nodes before it can.
 pub(crate) async fn ready(Shared(api): Shared<Api>) -> Response {
-    match api.cluster.health() {
-        Err(reason) if api.cluster.is_stopping() || !api.control.awaits_peers() => {
-            failed(&reason.to_string(), json!({}))
-        }
+    match check_serving(&api) {
+        Err(error) if api.cluster.is_stopping() || !api.control.awaits_peers() => failed(error.reason(), json!({})),
         _ => ok().into_response(),
     }
 }
@@ -60,9 +65,9 @@ pub(crate) fn failed(reason: &str, mut more: Value) -> Response {
 
 /// Whether the node serves clients, in the form of RabbitMQ's checks.
 pub(crate) async fn in_service(Shared(api): Shared<Api>) -> Response {
-    match api.cluster.health() {
+    match check_serving(&api) {
         Ok(()) => ok().into_response(),
-        Err(reason) => failed(&reason.to_string(), json!({})),
+        Err(error) => failed(error.reason(), json!({})),
     }
 }
 
@@ -197,8 +202,7 @@ pub(crate) async fn old(Shared(api): Shared<Api>) -> Response {
 /// The same check for a node by its name. Another node is judged by what this one knows of it.
 pub(crate) async fn old_of(Shared(api): Shared<Api>, Path(name): Path<String>) -> Result<Response, ApiError> {
     let nodes = api.cluster.nodes();
-    let node = nodes.iter().find(|node| node.name == name);
-    let node = node.ok_or_else(|| ApiError::missing(format!("no node '{name}' in the cluster")))?;
+    let node = find_row(&nodes, &name)?;
     if node.name == api.cluster.name() {
         return Ok(old(Shared(api)).await);
     }

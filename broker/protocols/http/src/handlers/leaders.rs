@@ -13,6 +13,7 @@ use warren_service::node_name;
 
 use crate::auth::User;
 use crate::error::ApiError;
+use crate::handlers::nodes;
 use crate::state::Api;
 
 /// The progress of a node's drain.
@@ -22,21 +23,21 @@ pub(crate) async fn view(
     Path(name): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
     let node = node(&api, &name)?;
-    Ok(Json(view_of(&api, &user, node, name)))
+    Ok(Json(view_of(&api, &user, node)))
 }
 
 fn node(api: &Api, name: &str) -> Result<NodeId, ApiError> {
-    let node = api.cluster.catalog().node_named(name).map(Node::id);
+    let node = nodes::find(&api.cluster.catalog(), name).map(Node::id);
     node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))
 }
 
-fn view_of(api: &Api, user: &User, node: NodeId, name: String) -> DrainView {
+fn view_of(api: &Api, user: &User, node: NodeId) -> DrainView {
     let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
     let catalog = api.cluster.catalog();
     let led = catalog.led_of(node, &live);
     let stuck = catalog.stuck_on(node, &live);
     DrainView {
-        node: name,
+        node: node_name(&catalog, node),
         drained: catalog.node(node).is_some_and(|node| node.drained),
         moving: led.movable as u64,
         waiting: led.waiting as u64,
@@ -74,7 +75,7 @@ pub(crate) async fn undrain(
 async fn set(api: &Api, user: &User, name: String, drained: bool) -> Result<Json<DrainView>, ApiError> {
     let node = node(api, &name)?;
     api.cluster.propose(&user.name, Command::Drain { node, drained }).await?;
-    Ok(Json(view_of(api, user, node, name)))
+    Ok(Json(view_of(api, user, node)))
 }
 
 #[derive(Deserialize)]

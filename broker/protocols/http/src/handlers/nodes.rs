@@ -5,9 +5,9 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
-use warren_catalog::Node;
+use warren_catalog::{Node, State};
 use warren_definitions::fields::{Field, Kind, optional};
-use warren_http_client::model::{ClusterView, NodeRow};
+use warren_http_client::model::{ClusterView, NodeRow, resolve_node};
 use warren_metrics::history::Span;
 use warren_metrics::node_metrics::NodeMetrics;
 use warren_metrics::{history, node_metrics};
@@ -35,6 +35,18 @@ pub(crate) const AGES: &[Field] = &[
 
 /// Query parameters for the removal of a node.
 pub(crate) const FORGET: &[Field] = &[optional("force", Kind::Flag, "even if queues lose their last replica")];
+
+/// The node that a request names, with or without the prefix `rabbit@`.
+pub(crate) fn find<'a>(catalog: &'a State, given: &str) -> Option<&'a Node> {
+    catalog.node_named(resolve_node(catalog.nodes().map(|node| node.name.as_str()), given)?)
+}
+
+/// Like [`find`], among the nodes of [`Cluster::nodes`](warren_service::Cluster::nodes).
+pub(crate) fn find_row<'a>(nodes: &'a [NodeRow], given: &str) -> Result<&'a NodeRow, ApiError> {
+    let name = resolve_node(nodes.iter().map(|node| node.name.as_str()), given);
+    let node = nodes.iter().find(|node| Some(node.name.as_str()) == name);
+    node.ok_or_else(|| ApiError::missing(format!("no node '{given}' in the cluster")))
+}
 
 /// The cluster as this node sees it.
 fn view(api: &Api) -> ClusterView {
@@ -148,11 +160,11 @@ pub(crate) async fn list(
 
 /// A node; with samples of its levels, if a span is given.
 async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> Result<Value, ApiError> {
-    let node = view(api).nodes.into_iter().find(|node| node.name == name);
-    let node = node.ok_or_else(|| ApiError::missing(format!("no node '{name}' in the cluster")))?;
+    let nodes = view(api).nodes;
+    let node = find_row(&nodes, name)?;
     let responses = overview::everywhere(api, user, span).await;
-    let mut row = row(&node, &responses);
-    if let Some(Ok(report)) = responses.get(name).filter(|_| span.is_some()) {
+    let mut row = row(node, &responses);
+    if let Some(Ok(report)) = responses.get(&node.name).filter(|_| span.is_some()) {
         for name in node_metrics::GAUGES.into_iter().chain(["connection_created", "io_sync_count"]) {
             history::add_details(&mut row[format!("{name}_details")], &report.samples, node_metrics::index_of(name));
         }
@@ -245,7 +257,7 @@ pub(crate) async fn forget(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<StatusCode, ApiError> {
-    let node = api.cluster.catalog().node_named(&name).map(Node::id);
+    let node = find(&api.cluster.catalog(), &name).map(Node::id);
     let node = node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))?;
     api.control.forget(node, Query::parse(uri.query()).flag("force")).await?;
     Ok(StatusCode::NO_CONTENT)

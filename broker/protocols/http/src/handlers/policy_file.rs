@@ -21,7 +21,7 @@ use warren_service::node_name;
 use crate::auth::User;
 use crate::dialect::wants_objects;
 use crate::error::ApiError;
-use crate::handlers::{health, policies, queues};
+use crate::handlers::{health, nodes, policies, queues};
 use crate::listing::Listing;
 use crate::request::parse_json;
 use crate::state::Api;
@@ -61,7 +61,7 @@ pub(crate) async fn is_primary(
     Query(Vhost { vhost }): Query<Vhost>,
 ) -> Result<Json<HealthView>, ApiError> {
     let unavailable = |reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
-    api.cluster.health()?;
+    health::check_serving(&api)?;
     // A node that is cut off does not learn that another node has become the primary (§6.7).
     if api.cluster.stats().lease_left == 0 {
         return Err(unavailable("this node cannot reach a majority of the nodes".to_owned()));
@@ -98,7 +98,7 @@ pub(crate) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> R
 /// Makes another node the primary of a primary-backup policy.
 pub(crate) async fn move_primary(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
     let MovePrimary { vhost, policy, node } = parse_json(&body)?;
-    let to = api.cluster.catalog().node_named(&node).map(Node::id);
+    let to = nodes::find(&api.cluster.catalog(), &node).map(Node::id);
     let to = to.ok_or_else(|| ApiError::not_found(format!("no node '{node}'")))?;
     let group = Group { vhost, policy };
     api.cluster.propose(&user.name, Command::MovePrimary { group, to, live: api.cluster.live() }).await?;

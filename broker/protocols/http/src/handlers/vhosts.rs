@@ -14,7 +14,7 @@ use warren_definitions::{limits, vhosts};
 
 use crate::auth::User;
 use crate::error::ApiError;
-use crate::handlers::overview;
+use crate::handlers::{nodes, overview};
 use crate::listing::Listing;
 use crate::request::Query;
 use crate::state::Api;
@@ -144,7 +144,7 @@ pub(crate) async fn start(
     Path((name, node)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     let catalog = api.cluster.catalog();
-    let is_there = catalog.vhost(&name).is_ok() && catalog.node_named(&node).is_some();
+    let is_there = catalog.vhost(&name).is_ok() && nodes::find(&catalog, &node).is_some();
     match is_there {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::bad_request(format!("there is no vhost '{name}' on a node '{node}'"))),

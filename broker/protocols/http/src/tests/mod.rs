@@ -43,6 +43,10 @@ impl Control for Empty {
         false
     }
 
+    fn is_starting(&self) -> bool {
+        false
+    }
+
     fn certificates(&self) -> Vec<Certificate> {
         Vec::new()
     }
@@ -96,7 +100,13 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
 }
 
 fn settings() -> Settings {
-    Settings { dialect: Dialect::RabbitMq, public_metrics: true, trusted_proxies: Vec::new(), drills: None }
+    Settings {
+        dialect: Dialect::RabbitMq,
+        public_metrics: true,
+        trusted_proxies: Vec::new(),
+        drills: None,
+        has_control_socket: false,
+    }
 }
 
 struct Served {

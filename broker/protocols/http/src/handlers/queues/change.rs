@@ -13,7 +13,7 @@ use warren_definitions::fields::{Body, Field, Kind, optional};
 
 use crate::auth::User;
 use crate::error::{ApiError, refusal};
-use crate::handlers::messages;
+use crate::handlers::{messages, nodes};
 use crate::request::Query;
 use crate::state::Api;
 
@@ -40,7 +40,7 @@ pub(crate) fn arguments_of(body: &Body) -> Result<Arguments, ApiError> {
 
 /// Checks that the node that a request names, if any, exists.
 pub(crate) fn check_node(api: &Api, body: &Body) -> Result<(), ApiError> {
-    let is_there = |name: &str| api.cluster.catalog().node_named(name).is_some();
+    let is_there = |name: &str| nodes::find(&api.cluster.catalog(), name).is_some();
     match body.text("node").filter(|name| !name.is_empty() && !is_there(name)) {
         Some(name) => Err(ApiError::bad_request(format!("Node {name} could not be contacted"))),
         None => Ok(()),

@@ -1,0 +1,79 @@
+//! The control socket (`control.socket`). It serves the whole API to the local operator without a login,
+//! and the routes below `/control/`, which no other listener has.
+
+mod maintenance;
+mod routes;
+mod socket;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::{ConnectInfo, Request};
+use axum::response::IntoResponse;
+use axum::{Json, Router};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+use warren_http_client::model::{NodeStatus, control_paths};
+
+use crate::auth::operator::FromSocket;
+use crate::error::ApiError;
+use crate::listener::Caller;
+use crate::routes::normalize_path;
+use crate::server::Server;
+use routes::Local;
+
+/// An open control socket. Dropping it removes the socket's file.
+pub struct ControlSocket {
+    local: Arc<Local>,
+    /// Unset while the node reads its data directory.
+    router: Arc<OnceLock<Router>>,
+    tasks: JoinSet<()>,
+    _file: socket::SocketFile,
+}
+
+impl ControlSocket {
+    /// Starts to listen at `path` for the node with this name and data directory. Until [`ControlSocket::attach`],
+    /// the socket only reports that the node is starting. `stop` is cancelled when the operator stops the node.
+    ///
+    /// # Errors
+    /// If the socket cannot be created, or a running node uses it.
+    pub fn open(path: &Path, node: &str, data: &Path, stop: CancellationToken) -> io::Result<Self> {
+        let local = Arc::new(Local { node: node.to_owned(), data: std::path::absolute(data)?, stop });
+        let (file, listener) = socket::bind(path)?;
+        let router = Arc::<OnceLock<Router>>::default();
+        let respond = {
+            let (local, router) = (Arc::clone(&local), Arc::clone(&router));
+            async move |mut request: Request| {
+                let caller = Caller::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+                request.extensions_mut().insert(ConnectInfo(caller));
+                request.extensions_mut().insert(FromSocket);
+                let reason = || format!("{} is starting: reading its data directory", local.node);
+                match (router.get(), request.uri().path()) {
+                    (Some(router), _) => router.clone().oneshot(normalize_path(request)).await.into_response(),
+                    (None, control_paths::STATUS) => {
+                        Json(NodeStatus { not_serving: Some(reason()), ..local.status() }).into_response()
+                    }
+                    (None, control_paths::STOP) if !request.method().is_safe() => local.stop().into_response(),
+                    (None, _) => ApiError::unavailable(reason()).into_response(),
+                }
+            }
+        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move {
+            if let Err(error) = axum::serve(listener, Router::new().fallback(respond)).await {
+                tracing::error!(%error, "the control socket failed");
+            }
+        });
+        Ok(Self { local, router, tasks, _file: file })
+    }
+
+    /// Serves the API from now on, and ends the maintenance mode of the node's previous run.
+    pub fn attach(&mut self, server: &Server) {
+        let api = server.api();
+        self.router.get_or_init(|| routes::router(api.clone(), Arc::clone(&self.local)));
+        self.tasks.spawn(maintenance::end_after_restart(api.clone(), self.local.data.clone()));
+    }
+}

@@ -1,0 +1,101 @@
+//! The routes that only the control socket has: the node's status, its maintenance mode, and stopping it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::extract::{Request, State as Shared};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn};
+use axum::routing::{get, post, put};
+use axum::{Extension, Json, Router};
+use tokio_util::sync::CancellationToken;
+use warren_broker::descriptors;
+use warren_http_client::model::{NodeStatus, control_paths};
+use warren_service::globals;
+
+use super::maintenance;
+use crate::auth::access::{ADMINISTRATOR, guard};
+use crate::error::ApiError;
+use crate::state::Api;
+
+/// The parts of the node that exist before its API does.
+#[derive(Debug)]
+pub(super) struct Local {
+    pub(super) node: String,
+    pub(super) data: PathBuf,
+    pub(super) stop: CancellationToken,
+}
+
+impl Local {
+    /// The fields of the status that describe the process.
+    pub(super) fn status(&self) -> NodeStatus {
+        NodeStatus {
+            name: self.node.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            pid: std::process::id(),
+            pid_namespace: std::fs::read_link("/proc/self/ns/pid").ok(),
+            data: self.data.clone(),
+            is_starting: true,
+            ..NodeStatus::default()
+        }
+    }
+
+    pub(super) fn stop(&self) -> StatusCode {
+        tracing::info!("received a stop request on the control socket, shutting down");
+        self.stop.cancel();
+        StatusCode::NO_CONTENT
+    }
+}
+
+type Node = Extension<Arc<Local>>;
+
+/// These routes in front of the whole API.
+pub(super) fn router(api: Api, local: Arc<Local>) -> Router {
+    let guarded = api.clone();
+    // The guard writes the audit log.
+    let audited = from_fn(move |request: Request, next: Next| guard(guarded.clone(), "", ADMINISTRATOR, request, next));
+    Router::new()
+        .route(control_paths::STATUS, get(status))
+        .route(control_paths::STOP, post(async |Extension(local): Node| local.stop()))
+        .route(control_paths::MAINTENANCE, put(drain).delete(revive))
+        .route_layer(audited)
+        .layer(Extension(local))
+        .with_state(api.clone())
+        .fallback_service(crate::routes::router(api))
+}
+
+/// Health checks use this route, so it waits for no other node and no queue.
+async fn status(Shared(api): Shared<Api>, Extension(local): Node) -> Json<NodeStatus> {
+    let (stats, nodes) = (api.cluster.stats(), api.cluster.nodes());
+    let cluster = globals::cluster_name(&*api.cluster);
+    let not_serving = api.cluster.health().err().map(|reason| reason.to_string());
+    let listeners = api.cluster.listeners().into_iter().map(|(protocol, at)| (protocol.to_owned(), at)).collect();
+    let (vhosts, queues) = {
+        let catalog = api.cluster.catalog();
+        catalog.vhosts().fold((0, 0), |(vhosts, queues), (_, vhost)| (vhosts + 1, queues + vhost.queues.len() as u64))
+    };
+    Json(NodeStatus {
+        rabbitmq_version: api.cluster.rabbitmq_version().to_owned(),
+        cluster,
+        is_starting: api.control.is_starting(),
+        not_serving,
+        is_under_maintenance: api.clients.is_under_maintenance(),
+        uptime: stats.uptime.as_secs(),
+        resources: stats.resources,
+        file_limit: descriptors::limit() as u64,
+        connections: stats.connections,
+        vhosts,
+        queues,
+        listeners,
+        nodes,
+        ..local.status()
+    })
+}
+
+async fn drain(Shared(api): Shared<Api>, Extension(local): Node) -> Result<StatusCode, ApiError> {
+    maintenance::begin(&api, &local.data).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+async fn revive(Shared(api): Shared<Api>, Extension(local): Node) -> Result<StatusCode, ApiError> {
+    maintenance::end(&api, &local.data).await.map(|()| StatusCode::NO_CONTENT)
+}

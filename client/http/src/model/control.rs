@@ -1,0 +1,90 @@
+//! The routes of the control socket, and node names.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::{NodeRow, Resources};
+
+/// The paths that only the control socket serves.
+pub mod control_paths {
+    /// `GET` returns a [`NodeStatus`](super::NodeStatus).
+    pub const STATUS: &str = "/control/status";
+    /// `POST` begins an orderly shutdown.
+    pub const STOP: &str = "/control/stop";
+    /// `PUT` drains the node and rejects its clients until `DELETE` or a restart.
+    pub const MAINTENANCE: &str = "/control/maintenance";
+}
+
+/// A node's view of itself. While it reads its data directory, only the fields up to `not_serving` are set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeStatus {
+    /// The node's name.
+    pub name: String,
+    /// Warren's version.
+    pub version: String,
+    /// The process ID.
+    pub pid: u32,
+    /// The namespace in which `pid` is valid, as `/proc/self/ns/pid` names it.
+    pub pid_namespace: Option<PathBuf>,
+    /// The data directory.
+    pub data: PathBuf,
+    /// Whether the node has not finished its start.
+    pub is_starting: bool,
+    /// Why the node does not serve clients, apart from maintenance mode.
+    pub not_serving: Option<String>,
+    /// Whether the node is in maintenance mode.
+    pub is_under_maintenance: bool,
+    /// The RabbitMQ version that the node announces.
+    pub rabbitmq_version: String,
+    /// The cluster's display name.
+    pub cluster: String,
+    /// Seconds since the start.
+    pub uptime: u64,
+    /// Memory and disk, with their limits.
+    pub resources: Resources,
+    /// The limit on open files.
+    pub file_limit: u64,
+    /// The client connections of this node.
+    pub connections: u64,
+    /// The number of virtual hosts in the cluster.
+    pub vhosts: u64,
+    /// The number of queues in the cluster.
+    pub queues: u64,
+    /// The active listeners, with RabbitMQ's names for their protocols.
+    pub listeners: Vec<(String, SocketAddr)>,
+    /// All nodes of the cluster.
+    pub nodes: Vec<NodeRow>,
+}
+
+/// Finds the node that a user or a tool means by `given`. Tools for RabbitMQ add `rabbit@` to a host's name, so
+/// `rabbit@NAME` and `NAME` stand for each other unless the cluster has both.
+pub fn resolve_node<'a>(names: impl IntoIterator<Item = &'a str>, given: &str) -> Option<&'a str> {
+    fn bare(name: &str) -> &str {
+        name.strip_prefix("rabbit@").unwrap_or(name)
+    }
+    names.into_iter().filter(|name| bare(name) == bare(given)).max_by_key(|name| *name == given)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::resolve_node;
+
+    #[test]
+    fn the_prefix_is_optional_and_an_exact_name_wins() {
+        let names = ["a", "rabbit@b", "c", "rabbit@c", "hare@d"];
+        for (given, expected) in [
+            ("rabbit@a", Some("a")),
+            ("b", Some("rabbit@b")),
+            ("c", Some("c")),
+            ("rabbit@c", Some("rabbit@c")),
+            ("hare@a", None),
+            ("d", None),
+            ("rabbit@", None),
+        ] {
+            assert_eq!(resolve_node(names, given), expected, "{given}");
+        }
+    }
+}
