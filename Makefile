@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint docs spring pika-queues pika-failover page pika-links packages authorization delivery \
-	drill conformance-recorded manual clients fuzz
+	drill conformance-recorded manual clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
@@ -187,6 +187,10 @@ packages: build ## Install, upgrade and remove the Debian package on bare Debian
 	@deploy/prerequisites.sh deb
 	@deploy/prerequisites.sh packages
 	tests/packages/run.sh "$(WARREN)"
+
+.PHONY: alerts
+alerts: ## Test the Prometheus alert rules with promtool
+	tests/alerts/run.sh
 
 .PHONY: test-programs
 test-programs: prerequisites

@@ -2,6 +2,18 @@
 groups:
   - name: warren
     rules:
+      # All other rules need a running node. The first clause covers each cluster that reported
+      # within a day, and the second one a Prometheus that has not seen any.
+      - alert: WarrenClusterIsDown
+        expr: >-
+          group by (job, namespace) (last_over_time(warren_serving[1d]))
+          unless group by (job, namespace) (warren_serving)
+          or absent_over_time(warren_serving[1d])
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of the cluster reports metrics"
+          runbook: "Start the nodes. If they are running, check that Prometheus can reach their metrics port."
       - alert: WarrenNodeDoesNotServe
         expr: warren_serving == 0
         for: 1m

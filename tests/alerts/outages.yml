@@ -1,0 +1,46 @@
+# Unit tests for promtool. Samples are one minute apart, and `stale` is a failed scrape.
+rule_files: [../../deploy/monitoring/alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: all nodes of one cluster stop, and one returns
+    interval: 1m
+    input_series:
+      - {series: 'warren_serving{job="warren", instance="a"}', values: 1 1 stale _x7 1 1}
+      - {series: 'warren_serving{job="warren", instance="b"}', values: 1 1 1 1 1 1 stale}
+      - {series: 'warren_serving{job="other", instance="c"}', values: 1x12}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: WarrenClusterIsDown, exp_alerts: []}
+      - eval_time: 8m
+        alertname: WarrenClusterIsDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: warren}
+            exp_annotations: &cluster-is-down
+              summary: No node of the cluster reports metrics
+              runbook: Start the nodes. If they are running, check that Prometheus can reach their metrics port.
+      - {eval_time: 11m, alertname: WarrenClusterIsDown, exp_alerts: []}
+
+  - name: no node has ever reported
+    interval: 1m
+    input_series:
+      - {series: 'up{job="warren", instance="a"}', values: 0x5}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: WarrenClusterIsDown
+        exp_alerts:
+          - {exp_labels: {severity: critical}, exp_annotations: *cluster-is-down}
+
+  - name: one node stops
+    interval: 1m
+    input_series:
+      - {series: 'warren_serving{job="warren", instance="a"}', values: 1x5}
+      - {series: 'warren_node_alive{job="warren", instance="a", node="b"}', values: 1 0x4}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: WarrenClusterIsDown, exp_alerts: []}
+      - eval_time: 4m
+        alertname: WarrenNodeIsDown
+        exp_alerts:
+          - exp_labels: {severity: warning, node: b}
+            exp_annotations:
+              summary: b is down
+              runbook: Start the node; other nodes lead its queues meanwhile. If its disk is lost, start it with an empty data directory.
