@@ -9,9 +9,8 @@ name: warren
 
 x-node: &node
   image: warren
-  build:
-    context: ../..
-    dockerfile: deploy/container/Dockerfile
+  # The service `secret` builds the image. No registry has it.
+  pull_policy: never
   # Allow time for a node to hand over its queues.
   stop_grace_period: 2m
   restart: unless-stopped
@@ -35,6 +34,10 @@ services:
   # Generates the cluster secret on the first start.
   secret:
     <<: *node
+    # Only one service may build the tag: concurrent builds of it conflict.
+    build:
+      context: ../..
+      dockerfile: deploy/container/Dockerfile
     restart: "no"
     depends_on: {}
     entrypoint: [sh, -c, "cd /var/lib/warren && umask 077 && { test -s secret || warren secret >secret; }"]
