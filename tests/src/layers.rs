@@ -20,7 +20,8 @@ enum Layer {
 }
 
 /// The crates in `proto/` and `replication/` that do IO. All others there are pure.
-const IO_CRATES: [&str; 5] = ["proto/oauth", "proto/peer", "proto/tls", "proto/trust", "replication/store"];
+const IO_CRATES: [&str; 6] =
+    ["proto/auth", "proto/oauth", "proto/peer", "proto/tls", "proto/trust", "replication/store"];
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.

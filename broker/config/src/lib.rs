@@ -3,6 +3,7 @@
 //! before. deploy/warren.toml is the commented sample of every option.
 
 mod address;
+pub mod auth;
 mod balancing;
 pub mod control;
 mod error;

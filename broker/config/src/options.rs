@@ -42,6 +42,12 @@ pub struct Config {
     pub users: UserConfig,
     /// Logins with access tokens.
     pub oauth: OauthConfig,
+    /// The order of the authentication backends, and their cache.
+    pub auth: crate::auth::AuthConfig,
+    /// The LDAP backend.
+    pub auth_ldap: crate::auth::LdapConfig,
+    /// The HTTP backend.
+    pub auth_http: crate::auth::HttpAuthConfig,
 }
 
 /// `[node]`
@@ -468,7 +474,7 @@ impl Default for ReplicationConfig {
 
 impl Default for LogConfig {
     fn default() -> Self {
-        let quiet = ["chitchat", "h2", "hyper", "tonic", "tower"];
+        let quiet = ["chitchat", "h2", "hyper", "tonic", "tower", "ureq"];
         let mut modules: BTreeMap<_, _> = quiet.iter().map(|module| ((*module).to_owned(), Level::Warn)).collect();
         // It reports every late heartbeat. Membership logs what matters of that.
         modules.insert("openraft".to_owned(), Level::Off);

@@ -140,6 +140,9 @@ impl Config {
                 ),
             }
         }
+        if known(&["auth", "oauth"]) {
+            problems.extend(crate::auth::problems(self));
+        }
         problems
     }
 }

@@ -124,8 +124,9 @@ pub(super) async fn redirect_links(node: Arc<Node>) {
 
 /// Why a connection has to be closed, if its user or vhost was deleted.
 fn deleted(catalog: &State, access: &Access) -> Option<String> {
-    // Links stop when their owner loses its rights, and users of access tokens are not in the catalog.
-    if !access.is_link() && access.token().is_none() && catalog.user(&access.user).is_none() {
+    // Links stop when their owner loses its rights, and users of other backends are not in the catalog.
+    let is_in_catalog = matches!(access.principal(), Principal::User(user) if user.is_in_catalog());
+    if !access.is_link() && is_in_catalog && catalog.user(&access.user).is_none() {
         return Some(format!("user '{}' is deleted", access.user));
     }
     catalog.vhost(&access.vhost).is_err().then(|| format!("vhost '{}' is deleted", access.vhost))
@@ -143,7 +144,7 @@ mod tests {
     fn links_are_closed_for_a_deleted_vhost_but_not_a_deleted_user() {
         let mut catalog = State::default();
         catalog.apply(&Command::PutVhost { name: "/".into() }).0.unwrap();
-        let client = Access::of(Identity { name: "gone".into(), grants: None }, "/");
+        let client = Access::of(Identity::internal("gone"), "/");
         assert_eq!(deleted(&catalog, &client).as_deref(), Some("user 'gone' is deleted"));
         assert_eq!(deleted(&catalog, &Access::link(Principal::Operator, "/")), None);
         assert_eq!(deleted(&catalog, &Access::link(Principal::Operator, "v")).as_deref(), Some("vhost 'v' is deleted"));

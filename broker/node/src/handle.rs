@@ -11,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 use warren_backup::QueueStore;
+use warren_broker::auth::Backends;
 use warren_broker::backup::{self, Wanted};
 use warren_broker::counters::{Counters, ExchangeStats};
 use warren_broker::direct::Direct;
@@ -64,6 +65,7 @@ pub(super) struct Node {
     pub(super) remote: Arc<warren_links::Links>,
     pub(super) passwords: Passwords,
     pub(super) tokens: Option<Arc<Tokens>>,
+    pub(super) backends: Option<Arc<Backends>>,
     pub(super) blocked: watch::Receiver<Option<Arc<str>>>,
     pub(super) resources: watch::Receiver<Resources>,
     /// Where clients connect: protocols and addresses.
@@ -176,6 +178,10 @@ impl Broker for Node {
 
     fn passwords(&self) -> &Passwords {
         &self.passwords
+    }
+
+    fn backends(&self) -> Option<&Arc<Backends>> {
+        self.backends.as_ref()
     }
 
     fn tokens(&self) -> Option<&Tokens> {

@@ -157,6 +157,7 @@ async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), N
     let amqp_listeners = settings::amqp_listeners(&config)?;
     let https = settings::https(&config)?;
     let tokens = settings::tokens(&config)?;
+    let backends = warren_broker::auth::Backends::new(&config)?.map(Arc::new);
 
     // Opening the data directory may take a while, and monitoring wants to know that the process
     // lives.
@@ -203,6 +204,7 @@ async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), N
         remote: Arc::default(),
         passwords: Passwords::default(),
         tokens: tokens.clone(),
+        backends,
         blocked: is_blocked,
         resources,
         listeners,
@@ -309,6 +311,7 @@ async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), N
         Arc::clone(&node.remote),
         membership.clone(),
         config.cluster.name.clone(),
+        node.backends.clone(),
         connector.clone(),
         shards.clone(),
         links_stop.clone(),

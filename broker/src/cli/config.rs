@@ -36,6 +36,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::Show(settings) => {
             let mut config = settings.load()?;
             config.users.default_password = "(not shown)".into();
+            config.hide_backend_secrets();
             let text = toml::to_string(&config).map_err(|error| CliError::Node(error.to_string()))?;
             output::say(text.trim_end())?;
         }

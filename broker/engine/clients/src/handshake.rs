@@ -145,7 +145,10 @@ impl Handshake {
         let login = |principal| Login { protocol, mechanism: mechanism.to_owned(), principal };
         let peer = match &self.origin {
             Origin::Client(peer) => peer,
-            Origin::Link(owner, _) => return Ok(login(owner.clone())),
+            Origin::Link(owner, _) => {
+                let broker = self.clients.broker();
+                return Ok(login(owner.for_link(&broker.catalog(), broker.backends())));
+            }
         };
         let (broker, ip) = (self.clients.broker(), peer.address.ip());
         let (user, error) = match credentials {
@@ -154,7 +157,7 @@ impl Handshake {
                 let claimed = credentials.user.clone();
                 match auth::identify(broker, credentials, ip).await {
                     Err(error) => (claimed, AuthenticationError::Rejected(error)),
-                    Ok(user) if auth::is_allowed_from(&self.clients.settings.loopback_users, &user.name, ip) => {
+                    Ok(user) if user.is_allowed_from(&self.clients.settings.loopback_users, ip) => {
                         events::login(broker, protocol, peer, mechanism, &user.name, None);
                         return Ok(login(Principal::User(user)));
                     }
@@ -172,7 +175,7 @@ impl Handshake {
     ///
     /// # Errors
     /// See [`OpenError`].
-    pub fn open(&self, login: Login, open: Open<'_>) -> Result<Connection, OpenError> {
+    pub async fn open(&self, login: Login, open: Open<'_>) -> Result<Connection, OpenError> {
         let access = match (login.principal, &self.origin) {
             (Principal::User(user), Origin::Client(_)) => {
                 let mut access = Access::of(user, open.vhost);
@@ -181,6 +184,10 @@ impl Handshake {
             }
             (owner, _) => Access::link(owner, open.vhost),
         };
+        if access.decisions().is_some() {
+            // The result is reported below, after the limits.
+            let _ = Box::pin(access.principal().resolve(|| access.check_vhost(&self.clients.broker().catalog()))).await;
+        }
         let addresses = self.peer().map(|peer| (peer.address, peer.local));
         let info = Arc::new(ConnectionInfo {
             id: self.id,

@@ -118,7 +118,7 @@ impl RequestChannel {
         self.check_size(&publish).map_err(ChannelError::from)?;
         alarm::check(self.context.broker())?;
         self.channel.enable_confirms()?;
-        let results = self.run(|channel, context, results| channel.publish(context, results, publish)).await?;
+        let results = self.run(|channel, context, results| channel.publish(context, results, publish.clone())).await?;
         Ok(match results {
             Results { is_rejected: true, .. } => Published::Rejected,
             Results { is_returned: true, .. } => Published::Returned,
@@ -167,15 +167,21 @@ impl RequestChannel {
     /// # Errors
     /// The queue timed out, the catalog is unavailable, or see [`Channel::delete_queue`].
     pub async fn delete_queue(&mut self, delete: Delete) -> Result<(), ChannelError> {
-        self.run(|channel, context, results| channel.delete_queue(context, results, delete)).await.map(drop)
+        self.run(|channel, context, results| channel.delete_queue(context, results, delete.clone())).await.map(drop)
     }
 
     async fn run(
         &mut self,
-        start: impl FnOnce(&mut Channel, &mut Context, &mut Results) -> Result<(), ChannelError>,
+        mut start: impl FnMut(&mut Channel, &mut Context, &mut Results) -> Result<(), ChannelError>,
     ) -> Result<Results, ChannelError> {
         self.context.refresh();
-        start(&mut self.channel, &mut self.context, &mut self.results)?;
+        loop {
+            let started = start(&mut self.channel, &mut self.context, &mut self.results);
+            if !self.channel.must_repeat(&mut self.context, started.is_err()) {
+                break started?;
+            }
+            self.complete().await?;
+        }
         self.complete().await?;
         Ok(std::mem::take(&mut self.results))
     }

@@ -1,13 +1,17 @@
 //! Authenticates clients by password, access token or certificate.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+pub use warren_auth::{Account, Backend, BackendError, Backends, Decisions};
+use warren_catalog::State;
 use warren_oauth::is_token;
 pub use warren_oauth::{Grants, TokenError};
 
+use crate::chain;
 use crate::passwords::{Attempt, PasswordError};
 use crate::ports::Broker;
 
@@ -37,6 +41,55 @@ pub struct Identity {
     /// The permissions from an access token. Without a token, the catalog's permissions apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<Grants>>,
+    /// Set if an LDAP or HTTP backend, or a pair of backends, has accepted the user. Its authorizing backend then decides
+    /// the permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Arc<Account>>,
+}
+
+impl Identity {
+    /// A user of the catalog.
+    #[must_use]
+    pub fn internal(name: &str) -> Self {
+        Self { name: name.to_owned(), grants: None, account: None }
+    }
+
+    /// The backends that have authenticated the user and that authorize it.
+    #[must_use]
+    pub fn backends(&self) -> (Backend, Backend) {
+        match (&self.account, &self.grants) {
+            (Some(account), _) => (account.authn, account.authz),
+            (None, Some(_)) => (Backend::Oauth, Backend::Oauth),
+            (None, None) => (Backend::Internal, Backend::Internal),
+        }
+    }
+
+    /// Whether the catalog's user with this name is the same user. Otherwise the two are unrelated.
+    #[must_use]
+    pub fn is_in_catalog(&self) -> bool {
+        matches!(self.backends(), (Backend::Internal, _) | (_, Backend::Internal))
+    }
+
+    /// The user's tags from all of its backends.
+    #[must_use]
+    pub fn tags(&self, catalog: &State) -> BTreeSet<String> {
+        let of_catalog =
+            catalog.user(&self.name).filter(|_| self.is_in_catalog()).into_iter().flat_map(|user| &user.tags);
+        let of_token = self.grants.iter().flat_map(|grants| &grants.tags);
+        of_catalog.chain(of_token).chain(self.account.iter().flat_map(|account| &account.tags)).cloned().collect()
+    }
+
+    /// Like [`is_allowed_from`]. External backends accept several spellings of a name, so all of those are restricted.
+    #[must_use]
+    pub fn is_allowed_from(&self, loopback_users: &[String], address: IpAddr) -> bool {
+        let listed = loopback_users.iter().find(|name| self.backends().0.is_remote() && fold(name) == fold(&self.name));
+        is_allowed_from(loopback_users, listed.unwrap_or(&self.name), address)
+    }
+}
+
+/// A name without the differences that directories ignore: case, and the amount of white space.
+pub(crate) fn fold(name: &str) -> String {
+    name.to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Why a login is refused.
@@ -48,6 +101,12 @@ pub enum LoginError {
     /// The access token is not accepted.
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// A backend did not answer, and no other has accepted the user.
+    #[error(transparent)]
+    Backend(#[from] BackendError),
+    /// The credentials are valid, but the catalog, which authorizes the user, has no user with this name.
+    #[error("the {0} backend accepts the user, but the internal backend has no such user")]
+    NotInCatalog(Backend),
 }
 
 /// Verifies an access token that is to replace a client's current token.
@@ -72,12 +131,15 @@ pub fn is_allowed_from(loopback_users: &[String], user: &str, address: IpAddr) -
 /// # Errors
 /// The proof is invalid, or the client is throttled.
 pub async fn identify(broker: &dyn Broker, credentials: Credentials, from: IpAddr) -> Result<Identity, LoginError> {
+    if let Some(backends) = broker.backends() {
+        return Box::pin(chain::identify(broker, backends, &credentials, from)).await;
+    }
     let Credentials { user, proof } = credentials;
     if let (Proof::Password(password), Some(tokens)) = (&proof, broker.tokens())
         && is_token(password)
     {
         let grants = tokens.verify(&String::from_utf8_lossy(password)).await?;
-        return Ok(Identity { name: grants.user.clone(), grants: Some(Arc::new(grants)) });
+        return Ok(Identity { name: grants.user.clone(), grants: Some(Arc::new(grants)), account: None });
     }
     let hash = broker.catalog().user(&user).map(|user| user.password_hash.clone());
     match proof {
@@ -88,7 +150,7 @@ pub async fn identify(broker: &dyn Broker, credentials: Credentials, from: IpAdd
             broker.passwords().verify(attempt).await?;
         }
     }
-    Ok(Identity { name: user, grants: None })
+    Ok(Identity::internal(&user))
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_catalog::{State, Verb};
+use warren_auth::{Backend, BackendError, Backends, Decisions, Question, ResourceKind};
+use warren_catalog::{Resource, State, Verb};
 use warren_oauth::{Grants, Permission};
 
 use crate::auth::Identity;
@@ -21,7 +22,7 @@ pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
 pub enum Principal {
     /// The cluster's operator, who owns policy files and imported definitions and may do everything.
     Operator,
-    /// A user of the catalog, or the bearer of an access token.
+    /// A user of the catalog or of an external backend, or the bearer of an access token.
     User(Identity),
 }
 
@@ -70,8 +71,8 @@ pub enum Action<'a> {
     /// Read policies and parameters, or request a change, over HTTP. Changes to queues and
     /// exchanges need [`Action::Use`] as well.
     Manage,
-    /// Configure, write to or read from the queue or exchange with this name.
-    Use(Verb, &'a str),
+    /// Configure, write to or read from this queue or exchange.
+    Use(Verb, &'a Resource),
     /// Publish or bind with a routing key on a topic exchange.
     Route {
         /// `Write` to publish, `Read` to bind.
@@ -84,18 +85,40 @@ pub enum Action<'a> {
 }
 
 /// Whether the principal may perform the action in the virtual host, according to the current catalog.
+///
+/// If an LDAP or HTTP backend authorizes the principal, an action is refused until its answer is known. See
+/// [`Principal::resolve`].
 #[must_use]
 pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Action<'_>) -> bool {
-    let Principal::User(Identity { name: user, grants }) = principal else { return true };
+    let Principal::User(identity) = principal else { return true };
+    let (user, (_, authorizer)) = (&identity.name, identity.backends());
+    let grants = identity.grants.as_ref().filter(|_| authorizer == Backend::Oauth);
+    let backend_allows = |resource| {
+        let question = Question { vhost: vhost.to_owned(), resource };
+        catalog.vhost(vhost).is_ok() && principal.decisions().is_some_and(|decisions| decisions.allows(question))
+    };
     let has_tag_or_access =
         |tag: Tag| principal.has(catalog, tag) || permits(catalog, principal, vhost, Action::Connect);
     match (action, grants) {
         (Action::Observe, _) => has_tag_or_access(Tag::Monitoring),
         (Action::Manage, _) => has_tag_or_access(Tag::Administrator),
+        (Action::Connect, _) if authorizer.is_remote() => backend_allows(None),
+        (Action::Use(verb, resource), _) if authorizer.is_remote() => backend_allows(Some(match resource {
+            Resource::Exchange { name, .. } if name.is_empty() => {
+                (verb, ResourceKind::Exchange, DEFAULT_EXCHANGE.to_owned())
+            }
+            Resource::Exchange { name, .. } => (verb, ResourceKind::Exchange, name.clone()),
+            Resource::Queue { name, .. } => (verb, ResourceKind::Queue, name.clone()),
+        })),
+        (Action::Route { verb, exchange, key }, _) if authorizer.is_remote() => {
+            !principal.has_topic_permissions(catalog, vhost, exchange)
+                || backend_allows(Some((verb, ResourceKind::Topic(key.to_owned()), exchange.to_owned())))
+        }
         (Action::Connect, None) => catalog.may_enter(user, vhost),
         (Action::Connect, Some(grants)) => catalog.vhost(vhost).is_ok() && grants.may_enter(vhost),
-        (Action::Use(verb, name), None) => catalog.may(user, vhost, verb, name),
-        (Action::Use(verb, name), Some(grants)) => {
+        (Action::Use(verb, resource), None) => catalog.may(user, vhost, verb, resource.name()),
+        (Action::Use(verb, resource), Some(grants)) => {
+            let name = resource.name();
             grants.may(permission(verb), vhost, if name.is_empty() { DEFAULT_EXCHANGE } else { name })
         }
         (Action::Route { verb, exchange, key }, None) => {
@@ -131,16 +154,69 @@ impl Principal {
     pub fn has(&self, catalog: &State, tag: Tag) -> bool {
         match self {
             Self::Operator => true,
-            Self::User(Identity { grants: Some(grants), .. }) => tag.is_among(&grants.tags),
-            Self::User(Identity { name, .. }) => catalog.user(name).is_some_and(|user| tag.is_among(&user.tags)),
+            Self::User(Identity { name, grants: None, account: None }) => {
+                catalog.user(name).is_some_and(|user| tag.is_among(&user.tags))
+            }
+            Self::User(identity) => tag.is_among(&identity.tags(catalog)),
         }
     }
 
     /// Whether [`Action::Route`] can be refused on this exchange. If not, publishers skip the check.
     #[must_use]
     pub fn has_topic_permissions(&self, catalog: &State, vhost: &str, exchange: &str) -> bool {
-        self.grants().is_some()
-            || self.user().is_some_and(|user| catalog.topic_permissions(user, vhost, exchange).is_some())
+        let Self::User(identity) = self else { return false };
+        match identity.backends().1 {
+            Backend::Internal => catalog.topic_permissions(&identity.name, vhost, exchange).is_some(),
+            Backend::Oauth => true,
+            Backend::Ldap | Backend::Http => self.decisions().is_none_or(|decisions| decisions.checks_topics()),
+        }
+    }
+
+    /// The known answers of the LDAP or HTTP backend that authorizes the principal, if one does.
+    #[must_use]
+    #[inline]
+    pub fn decisions(&self) -> Option<&Arc<Decisions>> {
+        match self {
+            Self::Operator => None,
+            Self::User(identity) => identity.account.as_ref()?.decisions(),
+        }
+    }
+
+    /// Runs `check` until the backend has answered all of its questions. It runs once if no LDAP or HTTP backend
+    /// authorizes the principal. `check` must have no effect when it is refused.
+    pub async fn resolve<T>(&self, mut check: impl FnMut() -> T) -> T {
+        loop {
+            let decisions = {
+                let result = check();
+                match self.decisions().filter(|decisions| decisions.has_open_questions()) {
+                    Some(decisions) => decisions,
+                    None => return result,
+                }
+            };
+            decisions.resolve().await;
+        }
+    }
+
+    /// The principal as the owner of a link, which asks the backend without the password and address of a login.
+    #[must_use]
+    pub fn for_link(&self, catalog: &State, backends: Option<&Arc<Backends>>) -> Self {
+        let (Self::User(identity @ Identity { account: Some(account), .. }), Some(backends)) = (self, backends) else {
+            return self.clone();
+        };
+        let tags = identity.tags(catalog).into_iter().filter(|tag| !account.tags.contains(tag)).collect();
+        let account = Some(Arc::new(account.attach(backends, &identity.name, tags, None, None)));
+        Self::User(Identity { account, ..identity.clone() })
+    }
+
+    /// Why the last check was refused, if the backend gave no answer.
+    #[must_use]
+    pub fn explanation(&self) -> Option<String> {
+        let Self::User(identity) = self else { return None };
+        let (_, backend) = identity.backends();
+        match self.decisions() {
+            Some(decisions) => decisions.explanation(),
+            None => backend.is_remote().then(|| BackendError::NotConfigured(backend).to_string()),
+        }
     }
 }
 
@@ -174,13 +250,13 @@ mod tests {
             ] {
                 catalog.apply(&command).0.unwrap();
             }
-            let user = Principal::User(Identity { name: "u".into(), grants: None });
+            let user = Principal::User(Identity::internal("u"));
             let is_administrator = tags.contains("administrator");
             for (action, in_foreign) in [
                 (Action::Connect, false),
-                (Action::Use(Verb::Read, "q"), false),
-                (Action::Use(Verb::Write, ""), false),
-                (Action::Use(Verb::Configure, "q"), false),
+                (Action::Use(Verb::Read, &Resource::queue("own", "q")), false),
+                (Action::Use(Verb::Write, &Resource::exchange("own", "")), false),
+                (Action::Use(Verb::Configure, &Resource::queue("own", "q")), false),
                 (Action::Observe, is_administrator || tags.contains("monitoring")),
                 (Action::Manage, is_administrator),
             ] {

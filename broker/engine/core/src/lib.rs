@@ -6,7 +6,7 @@
 //!   `local_channel.rs`: a channel for the broker's own transfers
 //! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms
 //! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
-//!   `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
+//!   `chain.rs`: logins through configured backends; `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
 //!   recognize each other; `vhosts.rs`: metadata of virtual hosts
 //! - `authorization.rs`: the one place that decides who may do what; `owned.rs`: the owners of links
@@ -29,6 +29,7 @@ pub mod auth;
 pub mod authorization;
 pub mod backup;
 pub mod batch;
+mod chain;
 pub mod consumer_timeout;
 pub mod counters;
 pub mod delivery;

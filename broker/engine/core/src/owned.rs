@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_owner_is_stored_once_all_nodes_can_read_it() {
-        let owner = Some(Principal::User(Identity { name: "alice".into(), grants: None }));
+        let owner = Some(Principal::User(Identity::internal("alice")));
         let owned = Owned { owner, value: json!({"uri": "amqp://"}) };
         let mut catalog = State::default();
         catalog.apply(&Command::RaiseVersion { to: 7 }).0.unwrap();

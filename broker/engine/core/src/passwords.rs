@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::hashes;
-use crate::throttle::{Decision, Throttle};
+use crate::throttle::{Decision, Keys, Throttle};
 
 /// Each hash computation takes a core and about 20 MB.
 const MAX_CONCURRENT_HASHES: usize = 2;
@@ -33,6 +33,13 @@ pub struct Attempt<'a> {
     pub password: &'a Bytes,
     /// The client's address.
     pub from: IpAddr,
+}
+
+/// An attempt that login throttling has admitted to the backends.
+pub(crate) struct Admitted {
+    keys: Keys,
+    hash: Option<String>,
+    password: Bytes,
 }
 
 /// Why a password is refused.
@@ -98,6 +105,41 @@ impl Passwords {
             is_correct
         });
         if checked.await.unwrap_or(false) { Ok(()) } else { Err(PasswordError::Wrong) }
+    }
+
+    /// Charges an attempt that several backends may check. [`Passwords::accept`] refunds it.
+    pub(crate) fn admit(&self, Attempt { user, hash, password, from }: Attempt<'_>) -> Result<Admitted, PasswordError> {
+        if password.is_empty() {
+            return Err(PasswordError::Empty);
+        }
+        let keys = self.throttle.keys(from, user, hash.unwrap_or(DUMMY_HASH), password);
+        self.throttle.admit(keys, Instant::now()).map_err(PasswordError::TooMany)?;
+        Ok(Admitted { keys, hash: hash.map(str::to_owned), password: password.clone() })
+    }
+
+    /// Whether the password matches the hash in the catalog.
+    pub(crate) async fn matches(&self, Admitted { keys, hash, password }: &Admitted) -> bool {
+        let cached = || self.throttle.hashed(*keys, Instant::now());
+        if let Some(matches) = cached() {
+            return matches;
+        }
+        let permit = Arc::clone(&self.hashing).acquire_owned().await;
+        if let Some(matches) = cached() {
+            return matches;
+        }
+        let (throttle, keys, hash, password) = (Arc::clone(&self.throttle), *keys, hash.clone(), password.clone());
+        let checked = tokio::task::spawn_blocking(move || {
+            let matches = matches_hash(hash.as_deref().unwrap_or(DUMMY_HASH), &password) && hash.is_some();
+            throttle.set_hashed(keys, matches, Instant::now());
+            drop(permit);
+            matches
+        });
+        checked.await.unwrap_or(false)
+    }
+
+    /// Records that a backend has accepted the password.
+    pub(crate) fn accept(&self, admitted: Admitted) {
+        self.throttle.record(admitted.keys, true, Instant::now());
     }
 }
 

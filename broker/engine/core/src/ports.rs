@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 use tokio::sync::{mpsc, watch};
 use warren_amqp::Properties;
+use warren_auth::Backends;
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_membership::Usage;
 use warren_oauth::Tokens;
@@ -86,6 +87,11 @@ pub trait Broker: QueueAccess {
 
     /// The checker of access tokens, if clients may log in with them.
     fn tokens(&self) -> Option<&Tokens> {
+        None
+    }
+
+    /// The authentication backends, if `auth.backends` lists any.
+    fn backends(&self) -> Option<&Arc<Backends>> {
         None
     }
 

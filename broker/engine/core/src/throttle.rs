@@ -82,6 +82,8 @@ struct Tables {
     correct: Expiring<()>,
     /// The credentials of each account's last login.
     logins: Expiring<Fingerprint>,
+    /// Whether credentials match their stored hash. Only [`Throttle::admit`]ted attempts use it.
+    hashed: Expiring<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,11 +122,34 @@ impl Throttle {
             return Decision::Accept;
         }
         if charged.is_none() {
-            tables.charged.insert(keys.attempt, Charged::Pending, now + CACHE_TTL, now);
-            tables.failures.charge(keys.account, PER_USER, now);
-            tables.failures.charge(keys.address, PER_ADDRESS, now);
+            tables.charge(keys, now);
         }
         Decision::Verify
+    }
+
+    /// Like [`Throttle::decide`], for passwords whose validity can change while the stored hash does not: applies the
+    /// limits and ignores cached results. Returns how long the address must wait, if it must.
+    pub(crate) fn admit(&self, keys: Keys, now: Instant) -> Result<(), Duration> {
+        let mut tables = self.tables.lock();
+        if tables.charged.touch(keys.attempt, now).is_some() {
+            return Ok(());
+        }
+        match tables.wait(keys, now) {
+            Duration::ZERO => tables.charge(keys, now),
+            _ if tables.repeats_login(keys, now) => {}
+            wait => return Err(wait),
+        }
+        Ok(())
+    }
+
+    /// The result that [`Throttle::set_hashed`] has stored.
+    pub(crate) fn hashed(&self, keys: Keys, now: Instant) -> Option<bool> {
+        self.tables.lock().hashed.touch(keys.credentials, now)
+    }
+
+    /// Caches whether a password matches the stored hash, without affecting the limits.
+    pub(crate) fn set_hashed(&self, keys: Keys, matches: bool, now: Instant) {
+        self.tables.lock().hashed.insert(keys.credentials, matches, now + CACHE_TTL, now);
     }
 
     /// Records the result of a password check.
@@ -162,6 +187,12 @@ impl Tables {
             self.comparisons.charge(keys.account, WHILE_THROTTLED, now);
         }
         false
+    }
+
+    fn charge(&mut self, keys: Keys, now: Instant) {
+        self.charged.insert(keys.attempt, Charged::Pending, now + CACHE_TTL, now);
+        self.failures.charge(keys.account, PER_USER, now);
+        self.failures.charge(keys.address, PER_ADDRESS, now);
     }
 
     fn accept(&mut self, keys: Keys, now: Instant) {

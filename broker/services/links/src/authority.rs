@@ -2,10 +2,13 @@
 //! that is this cluster.
 //!
 //! The rule is enforced twice. The link's connections carry the owner's rights, so the broker checks
-//! each operation. And [`review`] follows the catalog, because a consumer that has started
+//! each operation. And [`Reviewer`] follows the catalog, because a consumer that has started
 //! is not checked again.
 
+use std::sync::Arc;
+
 use warren_amqp::uri::Uri;
+use warren_broker::auth::Backends;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::{Access, OperationError};
 use warren_catalog::{State, Verb};
@@ -13,10 +16,41 @@ use warren_convert::amqp091::notify;
 
 use super::plan::{From, LinkPlan, QueuePlan, To};
 
-/// Updates the plan's authority from the catalog. A changed plan restarts its link.
-pub(super) fn review(plan: &mut LinkPlan, catalog: &State) {
+/// Compares the plans with their owners' permissions.
+pub(super) struct Reviewer {
+    backends: Option<Arc<Backends>>,
+    /// The owners that an LDAP or HTTP backend authorizes, with the answers that are known from earlier passes.
+    external: Vec<Principal>,
+}
+
+impl Reviewer {
+    pub(super) const fn new(backends: Option<Arc<Backends>>) -> Self {
+        Self { backends, external: Vec::new() }
+    }
+
+    /// Updates the authority of each plan. A changed plan restarts its link. A link is refused until the backend of its
+    /// owner has answered, which a later pass notices.
+    pub(super) fn review(&mut self, plans: &mut [LinkPlan], catalog: &State) {
+        let previous = std::mem::take(&mut self.external);
+        for plan in plans {
+            let refusal = plan.authority.owners.iter().find_map(|owner| {
+                if !matches!(owner, Principal::User(user) if user.backends().1.is_remote()) {
+                    return check(plan, catalog, owner).err();
+                }
+                if !self.external.contains(owner) {
+                    let known = previous.iter().find(|known| *known == owner).cloned();
+                    self.external.push(known.unwrap_or_else(|| owner.for_link(catalog, self.backends.as_ref())));
+                }
+                check(plan, catalog, self.external.iter().find(|known| *known == owner).unwrap_or(owner)).err()
+            });
+            update(plan, catalog, refusal);
+        }
+        self.external.iter().filter_map(Principal::decisions).for_each(|decisions| decisions.poll());
+    }
+}
+
+fn update(plan: &mut LinkPlan, catalog: &State, refusal: Option<OperationError>) {
     let owners = &plan.authority.owners;
-    let refusal = owners.iter().find_map(|owner| check(plan, catalog, owner).err());
     let brings_in = !plan.source.uris.iter().all(Uri::is_local) && plan.target.uris.iter().any(Uri::is_local);
     plan.authority.drops_user_id = brings_in && !owners.iter().all(|owner| may_set_user_id(catalog, owner));
     plan.authority.refusal = refusal.map(|refusal| refusal.to_string());

@@ -1,17 +1,20 @@
 //! Plans all links that the catalog defines, for the whole cluster.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tracing::warn;
 use warren_amqp::uri::Uri;
+use warren_broker::auth::Backends;
 use warren_broker::owned::Owned;
 use warren_catalog::{Pattern, State};
 use warren_policy::Link;
 
+use super::authority::Reviewer;
 use super::error::PlanError;
 use super::federation::{self, Here, Upstreams};
 use super::plan::{Authority, LinkPlan, Origin};
-use super::{authority, parameters, shovel, sites};
+use super::{parameters, shovel, sites};
 
 /// The plans of all links, compiled again when the catalog changes.
 pub(super) struct Planner {
@@ -22,13 +25,15 @@ pub(super) struct Planner {
     /// exchanges and bindings.
     by_policy: bool,
     plans: Vec<LinkPlan>,
+    reviewer: Reviewer,
     /// Errors that were logged already: each is logged once, not at every pass.
     logged: BTreeSet<String>,
 }
 
 impl Planner {
-    pub(super) const fn new(cluster: String) -> Self {
-        Self { cluster, from: None, by_policy: false, plans: Vec::new(), logged: BTreeSet::new() }
+    pub(super) const fn new(cluster: String, backends: Option<Arc<Backends>>) -> Self {
+        let reviewer = Reviewer::new(backends);
+        Self { cluster, from: None, by_policy: false, plans: Vec::new(), reviewer, logged: BTreeSet::new() }
     }
 
     pub(super) fn plans(&mut self, catalog: &State) -> &[LinkPlan] {
@@ -49,7 +54,7 @@ impl Planner {
             (self.plans, self.logged) = (found.plans, found.errors);
         }
         // Permissions have no revision, so they are checked at every pass.
-        self.plans.iter_mut().for_each(|plan| authority::review(plan, catalog));
+        self.reviewer.review(&mut self.plans, catalog);
         &self.plans
     }
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use warren_broker::auth::Backends;
 use warren_broker::shard::Shards;
 use warren_broker::sites::turns_away;
 use warren_catalog::{Command, ParameterKey};
@@ -116,11 +117,12 @@ pub async fn supervise(
     links: Arc<Links>,
     membership: Membership,
     cluster: String,
+    backends: Option<Arc<Backends>>,
     connector: Connector,
     shards: Shards,
     stop: CancellationToken,
 ) {
-    let mut planner = Planner::new(cluster);
+    let mut planner = Planner::new(cluster, backends);
     let (mut applied, mut live, lease) = (membership.applied(), membership.live(), membership.lease());
     let me = membership.process();
     loop {

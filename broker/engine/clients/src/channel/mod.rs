@@ -5,8 +5,9 @@
 //! [`Channel::on_proposal`] or [`Channel::poll_barrier`]. Until then [`Channel::is_waiting`] is true, and the protocol
 //! must defer the channel's further operations. Deliveries, confirms and other channels continue meanwhile.
 //!
-//! After any error, the protocol must close the channel.
+//! After any error, the protocol must close the channel, unless [`Channel::must_repeat`] returns true.
 
+mod authorization;
 mod barrier;
 mod closing;
 mod consume;
@@ -63,6 +64,8 @@ pub struct Channel {
     /// IDs of consumers and requests below this one belong to an earlier channel with the same number.
     first_request_id: u64,
     pending: Option<Pending>,
+    /// How often the current operation has waited for an authorization backend.
+    authorization_waits: u16,
     queues: UsedQueues,
     timeouts: Timeouts,
     counters: Counters,
@@ -178,6 +181,7 @@ impl Channel {
             session: ctx.start_session(number),
             first_request_id: ctx.clients.next_request_id(),
             pending: None,
+            authorization_waits: 0,
             queues: UsedQueues::default(),
             timeouts: Timeouts::default(),
             counters: Counters::default(),

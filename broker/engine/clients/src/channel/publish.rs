@@ -73,12 +73,6 @@ impl Channel {
     fn route(&mut self, ctx: &mut Context, publish: Publish) -> Result<Routed, OperationError> {
         let Publish { exchange, routing_key, properties, body, mandatory } = publish;
         OperationError::check_size("message", body.len() as u64, ctx.settings().max_message_size)?;
-        let (is_first, is_confirmed) = (self.counters.published == 0, self.confirms.is_enabled());
-        self.count(ctx, |counters| {
-            counters.published += 1;
-            counters.publishers += u64::from(is_first);
-            counters.to_confirm += u64::from(is_confirmed);
-        });
         let publishing = Publishing {
             exchange: &exchange,
             routing_key: &routing_key,
@@ -86,8 +80,17 @@ impl Channel {
             reply_to: self.requester.as_ref().map(|requester| requester.address),
             from_site: self.session.kind == SessionKind::SiteLink,
         };
-        let Destinations { queues, replies, properties } =
-            self.publisher.route(&mut ctx.routes, &*ctx.clients.broker, &ctx.access, publishing)?;
+        let destinations = self.publisher.route(&mut ctx.routes, &*ctx.clients.broker, &ctx.access, publishing);
+        // An undecided publish is counted when it is repeated.
+        if destinations.is_ok() || !ctx.access.is_undecided() {
+            let (is_first, is_confirmed) = (self.counters.published == 0, self.confirms.is_enabled());
+            self.count(ctx, |counters| {
+                counters.published += 1;
+                counters.publishers += u64::from(is_first);
+                counters.to_confirm += u64::from(is_confirmed);
+            });
+        }
+        let Destinations { queues, replies, properties } = destinations?;
         let message = Message::bare(exchange.into_bytes(), routing_key.into_bytes(), properties, body);
         Ok(Routed { queues, replies, message, mandatory })
     }

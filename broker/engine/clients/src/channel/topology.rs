@@ -61,6 +61,9 @@ pub(super) enum AfterProposal {
         name: String,
         request: Box<Declare>,
     },
+    /// An authorization backend has answered. The channel continues a declaration itself, so that a generated name
+    /// stays the same. The protocol repeats any other operation.
+    Authorized(Option<(String, Box<Declare>)>),
     /// An address of direct reply-to was declared.
     AddressFound(String),
     QueueDeleted {
@@ -113,11 +116,16 @@ impl Channel {
             self.count_messages(ctx, queue, AfterCount::Declared { name: request.name.clone(), request });
             return Ok(());
         }
-        let server_named = request.name.is_empty();
+        let name = if request.name.is_empty() { unique_name("amq.gen") } else { request.name.clone() };
+        self.count(ctx, |counters| counters.queues_declared += 1);
+        self.declare_named(ctx, name, request)
+    }
+
+    fn declare_named(&mut self, ctx: &mut Context, name: String, request: Box<Declare>) -> Result<(), ChannelError> {
         let command = DeclareQueue {
             vhost: ctx.access.vhost.clone(),
-            name: if server_named { unique_name("amq.gen") } else { request.name.clone() },
-            server_named,
+            name: name.clone(),
+            server_named: request.name.is_empty(),
             durable: request.durable,
             exclusive: request.exclusive,
             auto_delete: request.auto_delete,
@@ -125,8 +133,15 @@ impl Channel {
             owner: ctx.owner(),
             live: Vec::new(),
         };
-        self.count(ctx, |counters| counters.queues_declared += 1);
-        match ctx.operate(|operations| operations.declare_queue(command))? {
+        let present = match ctx.operate(|operations| operations.declare_queue(command)) {
+            Ok(present) => present,
+            Err(error) => {
+                let is_waiting = self.wait_for_backend(ctx, AfterProposal::Authorized(Some((name, request))));
+                return if is_waiting { Ok(()) } else { Err(error.into()) };
+            }
+        };
+        self.authorization_waits = 0;
+        match present {
             Present::Queue(queue, name) => self.count_messages(ctx, queue, AfterCount::Declared { name, request }),
             Present::No(command) => {
                 ctx.owns_queues |= request.exclusive;
@@ -260,6 +275,8 @@ impl Channel {
             (AfterProposal::Changed { is_removal: true }, Err(ProposalError::Refused(Refusal::NotFound(_))))
             | (AfterProposal::Changed { .. }, Ok(_)) => sink.reply(Reply::Done),
             (_, Err(error)) => return Err(error.into()),
+            (AfterProposal::Authorized(None), Ok(_)) => {}
+            (AfterProposal::Authorized(Some((name, request))), Ok(_)) => self.declare_named(ctx, name, request)?,
             (AfterProposal::AddressFound(name), Ok(_)) => {
                 sink.reply(Reply::QueueDeclared { name: &name, messages: 0, consumers: 1 });
             }

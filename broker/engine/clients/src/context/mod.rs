@@ -204,6 +204,17 @@ impl Context {
         if self.routes.refresh() {
             self.update_tracing();
         }
+        if self.access.decisions().is_some_and(|decisions| decisions.expire()) {
+            self.routes.renew();
+        }
+    }
+
+    /// Whether an LDAP or HTTP backend decides the user's permissions. If so, any operation may have to be repeated; see
+    /// [`must_repeat`](crate::channel::Channel::must_repeat).
+    #[must_use]
+    #[inline]
+    pub fn has_remote_permissions(&self) -> bool {
+        self.access.decisions().is_some()
     }
 
     /// Waits for the next answer from a queue or the catalog. Returns `None` if the node is stopping. Cancel safe.

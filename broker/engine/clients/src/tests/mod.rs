@@ -73,7 +73,7 @@ impl Node {
 
 async fn log_in(handshake: &Handshake, protocol: &'static Protocol) -> Result<Connection, OpenError> {
     let login = handshake.authenticate(protocol, "PLAIN", sasl::credentials("PLAIN", b"\0guest\0guest", None)).await;
-    handshake.open(login.unwrap(), Open { vhost: "/", ..Open::default() })
+    handshake.open(login.unwrap(), Open { vhost: "/", ..Open::default() }).await
 }
 
 /// A mandatory message for the default exchange.

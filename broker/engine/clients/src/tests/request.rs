@@ -20,7 +20,7 @@ use crate::{ChannelError, Settings};
 
 impl Node {
     fn request(&self, user: &str) -> RequestChannel {
-        let access = Access::of(Identity { name: user.to_owned(), grants: None }, "/");
+        let access = Access::of(Identity::internal(user), "/");
         RequestChannel::open(Arc::clone(&self.clients), &TWO, "<request>".to_owned(), access, Duration::from_secs(10))
     }
 

@@ -8,7 +8,7 @@ use warren_oauth::Grants;
 use warren_replication::types::NodeId;
 
 use super::OperationError;
-use crate::auth::Identity;
+use crate::auth::{Decisions, Identity};
 use crate::authorization::{Action, DEFAULT_EXCHANGE, Principal, Tag, permits};
 use crate::sites;
 
@@ -62,7 +62,28 @@ impl Access {
 
     /// Replaces the client's access token.
     pub fn renew(&mut self, grants: Grants) {
-        self.principal = Principal::User(Identity { name: self.user.clone(), grants: Some(Arc::new(grants)) });
+        if let Principal::User(identity) = &mut self.principal {
+            identity.grants = Some(Arc::new(grants));
+        }
+    }
+
+    /// The client's user, or the link's owner.
+    #[must_use]
+    pub const fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// See [`Principal::decisions`].
+    #[must_use]
+    #[inline]
+    pub fn decisions(&self) -> Option<&Arc<Decisions>> {
+        self.principal.decisions()
+    }
+
+    /// Whether a check has failed only because a backend has not been asked yet.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.decisions().is_some_and(|decisions| decisions.has_open_questions())
     }
 
     fn may(&self, catalog: &State, action: Action<'_>) -> bool {
@@ -71,7 +92,8 @@ impl Access {
 
     fn refused(&self, subject: impl std::fmt::Display) -> OperationError {
         let user = self.principal.user().unwrap_or_default();
-        OperationError::AccessRefused(format!("access to {subject} refused for user '{user}'"))
+        let cause = self.principal.explanation().map(|cause| format!(": {cause}")).unwrap_or_default();
+        OperationError::AccessRefused(format!("access to {subject} refused for user '{user}'{cause}"))
     }
 
     /// Checks that the user may connect to the virtual host.
@@ -98,7 +120,7 @@ impl Access {
     /// # Errors
     /// [`OperationError::AccessRefused`], with RabbitMQ's text.
     pub fn check(&self, catalog: &State, verb: Verb, resource: &Resource) -> Result<(), OperationError> {
-        if self.may(catalog, Action::Use(verb, resource.name())) {
+        if self.may(catalog, Action::Use(verb, resource)) {
             return Ok(());
         }
         let shown = match resource {

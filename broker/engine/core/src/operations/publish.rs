@@ -91,7 +91,12 @@ impl Publisher {
             if asks.notice && !access.is_link() {
                 access.check_any_queue(&cluster.catalog())?;
             }
-            asks.deaths = asks.deaths && (access.is_link() || access.check_any_queue(&cluster.catalog()).is_err());
+            if asks.deaths && !access.is_link() {
+                match access.check_any_queue(&cluster.catalog()) {
+                    Err(error) if access.is_undecided() => return Err(error),
+                    checked => asks.deaths = checked.is_err(),
+                }
+            }
             (self.asks, self.renewals) = (asks, routes.renewals());
             // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
             // with flags, so the first ones never equal the empty initial value and are always checked.
@@ -255,7 +260,7 @@ mod tests {
     use crate::routing;
 
     fn user(name: &str) -> Access {
-        Access::of(Identity { name: name.to_owned(), grants: None }, "/")
+        Access::of(Identity::internal(name), "/")
     }
 
     #[test]

@@ -124,16 +124,19 @@ impl Routes {
         }
         self.is_used = true;
         let mut known = self.exchanges.get_mut(exchange);
-        if let Some(known) = &mut known {
+        if let Some(known) = &mut known
+            && let Some(targets) = known.by_key.get(routing_key)
+        {
             known.published += 1;
-            if let Some(targets) = known.by_key.get(routing_key) {
-                known.routed += targets.len() as u64;
-                return Ok(Arc::clone(targets));
-            }
+            known.routed += targets.len() as u64;
+            return Ok(Arc::clone(targets));
         }
         let reads_properties = known.as_ref().is_some_and(|known| known.reads_properties);
         if known.as_ref().is_some_and(|known| known.limits_topics) {
             access.check_topic(&cluster.catalog(), Verb::Write, exchange.as_str(), routing_key.as_str())?;
+        }
+        if let Some(known) = &mut known {
+            known.published += 1;
         }
         let properties = if reads_properties { properties() } else { None };
         let targets: Arc<[QueueId]> = self

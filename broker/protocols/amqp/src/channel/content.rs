@@ -7,7 +7,7 @@ use warren_broker::operations::OperationError;
 use crate::fault::Fault;
 
 /// A client's command on a channel.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Command {
     /// A method without content.
     Method(Method),
@@ -27,7 +27,7 @@ impl Command {
 }
 
 /// `basic.publish` with its content.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Publish {
     /// The method, with exchange and routing key.
     pub(super) method: basic::Publish,

@@ -123,6 +123,26 @@ impl Channel {
     }
 
     fn execute(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
+        if ctx.has_remote_permissions() {
+            self.execute_or_defer(ctx, out, command)
+        } else {
+            self.run(ctx, out, command)
+        }
+    }
+
+    /// Executes a command, and defers it again if it needs an answer from the authorization backend.
+    #[inline(never)]
+    fn execute_or_defer(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
+        let result = self.run(ctx, out, command.clone());
+        if !self.inner.must_repeat(ctx, result.is_err()) {
+            return result;
+        }
+        self.deferred_bytes += command.weight();
+        self.deferred.push_front(command);
+        Ok(())
+    }
+
+    fn run(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
         let mut call = Call { inner: &mut self.inner, ctx, sink: Encoder { out, replies: &mut self.replies } };
         match command {
             Command::Publish(publish) => call.publish(publish).map_err(|fault| fault.in_method(basic::Publish::ID)),

@@ -99,7 +99,7 @@ pub(super) async fn negotiate(
         other => return Err(unexpected(&other, "opening")),
     };
     let (client, visitor) = (client_name(&properties), is_link(&properties).then_some(Visitor { drained }));
-    let opened = handshake.open(login, Open { vhost: open.virtual_host.as_str(), properties, tuning, visitor });
+    let opened = handshake.open(login, Open { vhost: open.virtual_host.as_str(), properties, tuning, visitor }).await;
     let connection = opened.map_err(|error| Fault::from(error).in_method(connection::Open::ID))?;
     let info = connection.context.info();
     info!(user = info.user, vhost = info.vhost, client, "open");

@@ -9,7 +9,7 @@ use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use warren_broker::auth::Identity;
+use warren_broker::auth::{Backend, Identity};
 use warren_broker::authorization::{Action, Principal, Tag, permits};
 use warren_broker::operations::Access;
 use warren_catalog::{Owner, State};
@@ -149,9 +149,28 @@ impl User {
         require(&self.name, &self.tags, tag)
     }
 
-    /// Whether the catalog defines the user, and not an access token.
+    /// Whether the catalog holds the user's permissions.
     pub(crate) fn is_internal(&self) -> bool {
-        self.principal.user().is_some() && self.principal.grants().is_none()
+        matches!(&self.principal, Principal::User(identity) if identity.backends().1 == Backend::Internal)
+    }
+
+    /// Runs a check of queue or exchange permissions; see [`Principal::resolve`].
+    pub(crate) async fn resolve<T>(&self, check: impl FnMut() -> T) -> T {
+        self.principal.resolve(check).await
+    }
+
+    /// Asks the user's LDAP or HTTP backend about one virtual host or all of them, so that [`User::sees`] knows the answers.
+    async fn prefetch(&self, api: &Api, only: Option<&str>) -> Result<(), ApiError> {
+        let Some(decisions) = self.principal.decisions() else { return Ok(()) };
+        let ask = || {
+            let catalog = api.cluster.catalog();
+            match only {
+                Some(vhost) => _ = self.sees(&catalog, vhost),
+                None => catalog.vhosts().for_each(|(vhost, _)| _ = self.sees(&catalog, vhost)),
+            }
+        };
+        self.resolve(ask).await;
+        decisions.failure().map_or(Ok(()), |error| Err(ApiError::unavailable(error.to_string())))
     }
 
     /// The user as the owner of a link.
@@ -215,13 +234,16 @@ async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> Result<
         User { name, tags, authorization, principal: Principal::User(identity), action: rule.action() }
     };
     match rule.scope {
-        Scope::Cluster | Scope::Metrics => {}
-        Scope::Peers if peers::is_from_node(&*api.cluster, route, parts) => {}
+        Scope::Cluster if rule == ANY_USER => {}
+        Scope::Cluster | Scope::Metrics => user.prefetch(api, None).await?,
+        Scope::Peers if peers::is_from_node(&*api.cluster, route, parts) => user.prefetch(api, None).await?,
         Scope::Peers => {
             return Err(refusal("User not authorised to access object").detailed("only nodes may use this route"));
         }
         Scope::Vhosts(_) | Scope::NewInVhost => {
-            if let Some(vhost) = vhost_in_path(api, route, parts).await? {
+            let vhost = vhost_in_path(api, route, parts).await?;
+            user.prefetch(api, vhost.as_deref()).await?;
+            if let Some(vhost) = vhost {
                 let catalog = api.cluster.catalog();
                 catalog.vhost(&vhost).map_err(|missing| match rule.scope {
                     Scope::NewInVhost => ApiError::not_found("vhost_not_found"),
@@ -260,14 +282,11 @@ async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> Result<Opti
 
 /// Names the user in the audit log, checks the tag, and returns all of the user's tags.
 fn check_tag(api: &Api, parts: &Parts, identity: &Identity, tag: Tag) -> Result<BTreeSet<String>, ApiError> {
-    let Identity { name, grants } = identity;
+    let name = &identity.name;
     if let Some(entry) = parts.extensions.get::<Entry>() {
         entry.set_user(name);
     }
-    let tags = match grants {
-        Some(grants) => grants.tags.clone(),
-        None => api.cluster.catalog().user(name).map(|user| user.tags.clone()).unwrap_or_default(),
-    };
+    let tags = identity.tags(&api.cluster.catalog());
     let checked = require(name, &tags, Tag::Management).and_then(|()| require(name, &tags, tag));
     checked.inspect_err(|error| log_refusal(parts, name, error.rabbitmq_reason()))?;
     Ok(tags)
@@ -291,10 +310,15 @@ fn require(user: &str, tags: &BTreeSet<String>, tag: Tag) -> Result<(), ApiError
 }
 
 /// Checks a login to the management page.
-pub(crate) async fn log_in_to_page(parts: &Parts, api: &Api, name: &str, password: String) -> Result<(), ApiError> {
+pub(crate) async fn log_in_to_page(
+    parts: &Parts,
+    api: &Api,
+    name: &str,
+    password: String,
+) -> Result<Identity, ApiError> {
     let identity = log_in(parts, api, name, password).await?;
     if identity.grants.is_some() {
         return Err(ApiError::bad_request("the management page accepts passwords only, not access tokens"));
     }
-    check_tag(api, parts, &identity, Tag::Management).map(drop)
+    check_tag(api, parts, &identity, Tag::Management).map(|_| identity)
 }

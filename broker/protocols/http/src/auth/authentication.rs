@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use warren_broker::auth::{Credentials, Identity, LoginError, Proof, identify, is_allowed_from};
+use warren_broker::auth::{BackendError, Credentials, Identity, LoginError, Proof, identify};
 use warren_broker::passwords::PasswordError;
 use warren_broker::refused;
 
@@ -42,9 +42,12 @@ pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> Result<(Identity, 
         Some(_) => None,
     };
     if let Some((session, authorization)) = session {
-        let name = session.user;
-        check_address(parts, api, &name)?;
-        return Ok((Identity { name, grants: None }, authorization));
+        if let Some(password) = session.password(api)? {
+            return Ok((log_in(parts, api, &session.user, password).await?, authorization));
+        }
+        let identity = Identity::internal(&session.user);
+        check_address(parts, api, &identity)?;
+        return Ok((identity, authorization));
     }
     let authorization = authorization.ok_or_else(|| ApiError::login("authentication is required"))?;
     let wrong =
@@ -57,20 +60,21 @@ pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> Result<(Identity, 
 /// token, which then names the user.
 pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: String) -> Result<Identity, ApiError> {
     check_ready(api)?;
-    check_address(parts, api, name)?;
+    check_address(parts, api, &Identity::internal(name))?;
     let caller = caller(parts).ok_or_else(|| ApiError::login("Login failed"))?;
     let credentials = Credentials { user: name.to_owned(), proof: Proof::Password(Bytes::from(password)) };
     let identity = identify(&*api.cluster, credentials, caller.address.ip()).await.map_err(|error| {
         log_refusal(parts, name, &error.to_string());
         match error {
             LoginError::Password(PasswordError::TooMany(wait)) => ApiError::too_many(error.to_string(), wait),
-            LoginError::Password(_) => ApiError::login("Login failed"),
+            LoginError::Backend(BackendError::Unavailable(_)) => ApiError::unavailable(error.to_string()),
+            LoginError::Password(_) | LoginError::Backend(_) | LoginError::NotInCatalog(_) => {
+                ApiError::login("Login failed")
+            }
             LoginError::Token(_) => ApiError::login("Login failed").detailed(error.to_string()),
         }
     })?;
-    if identity.name != name {
-        check_address(parts, api, &identity.name)?;
-    }
+    check_address(parts, api, &identity)?;
     Ok(identity)
 }
 
@@ -83,10 +87,11 @@ fn check_ready(api: &Api) -> Result<(), ApiError> {
     }
 }
 
-fn check_address(parts: &Parts, api: &Api, name: &str) -> Result<(), ApiError> {
-    if caller(parts).is_some_and(|caller| may_ask_from(parts, api, name, caller)) {
+fn check_address(parts: &Parts, api: &Api, user: &Identity) -> Result<(), ApiError> {
+    if caller(parts).is_some_and(|caller| may_ask_from(parts, api, user, caller)) {
         return Ok(());
     }
+    let name = &user.name;
     let reason = "it may connect only from the node's own machine (users.loopback-only)";
     log_refusal(parts, name, reason);
     Err(ApiError::login(format!("user '{name}' is refused: {reason}")))
@@ -95,9 +100,9 @@ fn check_address(parts: &Parts, api: &Api, name: &str) -> Result<(), ApiError> {
 /// Checks the client's address for users who may log in from the node's own machine only. For paths
 /// below [`peers::PREFIX`] the other nodes' addresses are accepted as well: they pass on requests
 /// of users on their own machines.
-fn may_ask_from(parts: &Parts, api: &Api, user: &str, caller: Caller) -> bool {
+fn may_ask_from(parts: &Parts, api: &Api, user: &Identity, caller: Caller) -> bool {
     let from = caller.address.ip();
-    if caller.is_node || is_allowed_from(&api.clients.settings().loopback_users, user, from) {
+    if caller.is_node || user.is_allowed_from(&api.clients.settings().loopback_users, from) {
         return true;
     }
     parts.uri.path().starts_with(peers::PREFIX)

@@ -6,6 +6,9 @@
 //! nodes are up to change the catalog, and a new password ends them. The catalog only remembers
 //! sessions that were ended before their time.
 //!
+//! A user of an LDAP or HTTP backend has no hash in the catalog. Its cookie also holds the encrypted
+//! password, with which each request logs in again. The backend's changes therefore apply to sessions too.
+//!
 //! The cookie counts only in requests with the header [`PAGE`], which pages of other sites cannot
 //! send. Everybody else logs in with HTTP basic authentication.
 
@@ -19,8 +22,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::SystemRandom;
+use warren_broker::auth::Identity;
 use warren_catalog::{Command, ParameterKey, State};
 use warren_definitions::policies::COMPONENT;
 
@@ -55,6 +60,8 @@ pub(crate) struct Session {
     /// When the session began, and when the cookie was made, in seconds since 1970.
     since: u64,
     seen: u64,
+    /// The encrypted password in base64, unless the catalog alone defines the user.
+    sealed: Option<String>,
 }
 
 /// The catalog's entry for this name. Every version of Warren hides the component to which it
@@ -86,11 +93,35 @@ fn name(secret: &hmac::Key) -> String {
     bytes.as_ref().iter().take(4).fold("warren-".to_owned(), |name, byte| format!("{name}{byte:02x}"))
 }
 
+/// The key and nonce for a session's password. Each session has its own key, which encrypts one text.
+fn cipher(secret: &hmac::Key, id: &str) -> Option<(LessSafeKey, Nonce)> {
+    let key = hmac::sign(secret, format!("the password of session {id}").as_bytes());
+    let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_ref()).ok()?;
+    Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
+}
+
+fn seal(secret: &hmac::Key, id: &str, password: &str) -> Option<String> {
+    let ((key, nonce), mut bytes) = (cipher(secret, id)?, password.as_bytes().to_vec());
+    key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).ok()?;
+    Some(URL_SAFE_NO_PAD.encode(bytes))
+}
+
 impl Session {
+    /// The password with which the user has to log in again, if the session has one.
+    pub(crate) fn password(&self, api: &Api) -> Result<Option<String>, ApiError> {
+        let open = |sealed: &String| {
+            let (key, nonce) = cipher(&secret(&api.cluster.catalog())?, &self.id)?;
+            let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+            String::from_utf8(key.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?.to_vec()).ok()
+        };
+        self.sealed.as_ref().map(|sealed| open(sealed).ok_or_else(|| ApiError::login("Login failed"))).transpose()
+    }
+
     fn sign(&self, catalog: &State, secret: &hmac::Key) -> Option<String> {
-        let Self { user, id, since, seen } = self;
-        let text = format!("{since}.{seen}.{id}.{}", URL_SAFE_NO_PAD.encode(user));
-        let tag = hmac::sign(secret, &signed(catalog, user, &text)?);
+        let Self { user, id, since, seen, sealed } = self;
+        let mut text = format!("{since}.{seen}.{id}.{}", URL_SAFE_NO_PAD.encode(user));
+        text.extend(sealed.iter().flat_map(|sealed| [".", sealed]));
+        let tag = hmac::sign(secret, &self.signed(catalog, &text)?);
         Some(format!("{text}.{}", URL_SAFE_NO_PAD.encode(tag)))
     }
 
@@ -101,15 +132,17 @@ impl Session {
         let (since, seen): (u64, u64) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let (id, user) = (parts.next()?.to_owned(), parts.next()?);
         let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
-        hmac::verify(secret, &signed(catalog, &user, text)?, &URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
+        let session = Self { user, id, since, seen, sealed: parts.next().map(str::to_owned) };
+        hmac::verify(secret, &session.signed(catalog, text)?, &URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
         let is_over = now() >= (seen + IDLE).min(since + LONGEST)
-            || catalog.parameters().get(&key(&format!("ended {id}"))).is_some();
-        (!is_over).then_some(Self { user, id, since, seen })
+            || catalog.parameters().get(&key(&format!("ended {}", session.id))).is_some();
+        (!is_over).then_some(session)
     }
-}
 
-fn signed(catalog: &State, user: &str, text: &str) -> Option<Vec<u8>> {
-    Some([catalog.user(user)?.password_hash.as_bytes(), b"\0", text.as_bytes()].concat())
+    fn signed(&self, catalog: &State, text: &str) -> Option<Vec<u8>> {
+        let hash = if self.sealed.is_some() { "" } else { &catalog.user(&self.user)?.password_hash };
+        Some([hash.as_bytes(), b"\0", text.as_bytes()].concat())
+    }
 }
 
 /// Whether the management page sends this request.
@@ -152,8 +185,13 @@ fn cookie(name: &str, value: &str, headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}")).ok()
 }
 
-/// Begins a session of a user who has just logged in.
-pub(crate) async fn begin(api: &Api, headers: &HeaderMap, user: &str) -> Result<Response, ApiError> {
+/// Begins a session of a user who has just logged in with this password.
+pub(crate) async fn begin(
+    api: &Api,
+    headers: &HeaderMap,
+    user: &Identity,
+    password: &str,
+) -> Result<Response, ApiError> {
     let (is_known, version) = {
         let catalog = api.cluster.catalog();
         (secret(&catalog).is_some(), catalog.version())
@@ -166,11 +204,15 @@ pub(crate) async fn begin(api: &Api, headers: &HeaderMap, user: &str) -> Result<
         let value = format!("\"{}{}\"", random()?, random()?);
         api.cluster.propose("", Command::SetParameter { key: key("secret"), value }).await?;
     }
-    let session = Session { user: user.to_owned(), id: random()?, since: now(), seen: now() };
+    let mut session = Session { user: user.name.clone(), id: random()?, since: now(), seen: now(), sealed: None };
     let cookie = {
         let catalog = api.cluster.catalog();
-        let secret = secret(&catalog);
-        secret.and_then(|secret| cookie(&name(&secret), &session.sign(&catalog, &secret)?, headers))
+        secret(&catalog).and_then(|secret| {
+            if user.account.is_some() {
+                session.sealed = Some(seal(&secret, &session.id, password)?);
+            }
+            cookie(&name(&secret), &session.sign(&catalog, &secret)?, headers)
+        })
     };
     let cookie = cookie.ok_or_else(|| ApiError::unavailable("the catalog is changing: log in again"))?;
     Ok(([(header::SET_COOKIE, cookie)], axum::Json("ok")).into_response())
@@ -238,8 +280,13 @@ mod tests {
         agree(&user("a"));
         let secret = hmac::Key::new(hmac::HMAC_SHA256, b"x");
         let is_valid = |since: u64, seen: u64, changed: bool| {
-            let session =
-                Session { user: "me".to_owned(), id: "1".to_owned(), since: now() - since, seen: now() - seen };
+            let session = Session {
+                user: "me".to_owned(),
+                id: "1".to_owned(),
+                since: now() - since,
+                seen: now() - seen,
+                sealed: None,
+            };
             let mut token = session.sign(&catalog(), &secret).unwrap();
             if changed {
                 token.insert(0, '1');
@@ -248,7 +295,7 @@ mod tests {
         };
         assert!(is_valid(0, 0, false) && is_valid(LONGEST - 5, 10, false));
         assert!(!is_valid(0, 0, true) && !is_valid(IDLE, IDLE, false) && !is_valid(LONGEST, 0, false));
-        let session = Session { user: "me".to_owned(), id: "2".to_owned(), since: now(), seen: now() };
+        let session = Session { user: "me".to_owned(), id: "2".to_owned(), since: now(), seen: now(), sealed: None };
         let token = session.sign(&catalog(), &secret).unwrap();
         assert_eq!(Session::read(&catalog(), &hmac::Key::new(hmac::HMAC_SHA256, b"y"), &token), None);
         agree(&user("b"));

@@ -86,8 +86,8 @@ pub(crate) async fn login(Shared(api): Shared<Api>, parts: Parts, form: Bytes) -
     let form = Query::parse(std::str::from_utf8(&form).ok());
     let (user, password) = (form.text("username").unwrap_or_default(), form.text("password").unwrap_or_default());
     if sessions::is_page(&parts.headers) {
-        log_in_to_page(&parts, &api, user, password.to_owned()).await?;
-        return sessions::begin(&api, &parts.headers, user).await;
+        let identity = log_in_to_page(&parts, &api, user, password.to_owned()).await?;
+        return sessions::begin(&api, &parts.headers, &identity, password).await;
     }
     log_in(&parts, &api, user, password.to_owned()).await?;
     Ok(Json("ok").into_response())
@@ -140,7 +140,7 @@ pub(crate) async fn aliveness(
     Path(vhost): Path<String>,
 ) -> Result<Response, ApiError> {
     change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
-    messages::queue(&api, &user, &vhost, ALIVE)?;
+    user.resolve(|| messages::queue(&api, &user, &vhost, ALIVE)).await?;
     let message = Publish {
         routing_key: ShortStr::from_static(ALIVE),
         properties: warren_amqp::PropertiesBuilder::default().encode(),

@@ -204,10 +204,9 @@ pub(crate) async fn make(
 /// Creates a binding as the user.
 pub(crate) async fn declare(api: &Api, user: &User, bind: Bind) -> Result<(), ApiError> {
     let access = user.access(&bind.vhost);
-    let change = {
-        let catalog = api.cluster.catalog();
-        Operations { catalog: &catalog, access: &access, owner: bind.owner }.bind(bind)?
-    };
+    let check =
+        || Operations { catalog: &api.cluster.catalog(), access: &access, owner: bind.owner }.bind(bind.clone());
+    let change = user.resolve(check).await?;
     if let Some(command) = change {
         let broker: Arc<dyn Broker> = api.cluster.clone();
         history::propose(&broker, &user.name, command).await?;
@@ -246,10 +245,9 @@ pub(crate) async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let bind = find(&api, &path)?.1;
     let access = user.access(&bind.vhost);
-    let change = {
-        let catalog = api.cluster.catalog();
-        Operations { catalog: &catalog, access: &access, owner: bind.owner }.unbind(bind)?
-    };
+    let check =
+        || Operations { catalog: &api.cluster.catalog(), access: &access, owner: bind.owner }.unbind(bind.clone());
+    let change = user.resolve(check).await?;
     if let Some(command) = change {
         api.cluster.propose(&user.name, command).await?;
     }

@@ -181,12 +181,13 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
         owner,
         live: api.cluster.live(),
     };
-    let (change, was_there) = {
+    let check = || {
         let catalog = api.cluster.catalog();
         let was_there = catalog.exchange(vhost, name).is_ok();
-        (Operations { catalog: &catalog, access: &access, owner }.declare_exchange(declare)?, was_there)
+        (Operations { catalog: &catalog, access: &access, owner }.declare_exchange(declare.clone()), was_there)
     };
-    if let Some(command) = change {
+    let (change, was_there) = user.resolve(check).await;
+    if let Some(command) = change? {
         api.cluster.propose(&user.name, command).await?;
     }
     Ok(!was_there)
@@ -199,14 +200,14 @@ pub(crate) async fn delete(
     uri: Uri,
 ) -> Result<StatusCode, ApiError> {
     let name = name_of(&path);
-    let change: Option<Command> = {
+    let check = || -> Result<Option<Command>, ApiError> {
         let catalog = api.cluster.catalog();
         catalog.exchange(&vhost, name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
         let access = user.access(&vhost);
         let operations = Operations { catalog: &catalog, access: &access, owner: User::owner(&api) };
-        operations.delete_exchange(&exchange_name(name)?, Query::parse(uri.query()).flag("if-unused"))?
+        Ok(operations.delete_exchange(&exchange_name(name)?, Query::parse(uri.query()).flag("if-unused"))?)
     };
-    if let Some(command) = change {
+    if let Some(command) = user.resolve(check).await? {
         api.cluster.propose(&user.name, command).await?;
     }
     Ok(StatusCode::NO_CONTENT)

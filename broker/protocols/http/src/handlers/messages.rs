@@ -200,7 +200,7 @@ pub(crate) async fn get(
     };
     let count = usize::try_from(body.number("count").unwrap_or_default()).unwrap_or(0).min(MAX_MESSAGES);
     let truncate = body.number("truncate").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    queue(&api, &user, &vhost, &name)?;
+    user.resolve(|| queue(&api, &user, &vhost, &name)).await?;
     let mut channel = channel(&api, &user, &vhost);
     let (mut rows, mut size) = (Vec::new(), 0);
     while rows.len() < count

@@ -98,12 +98,14 @@ pub(crate) async fn set(
     let key = ParameterKey { component, vhost, name };
     let invalid = |reason: String| ApiError::bad_request(format!("Validation failed\n\n{reason}\n"));
     warren_links::check(api.cluster.configured_name(), &key, &value).map_err(|error| invalid(error.to_string()))?;
+    let owner = user.principal().for_link(&api.cluster.catalog(), api.cluster.backends());
+    let loopback_users = &api.clients.settings().loopback_users;
+    let authorize = || warren_links::authorize(&api.cluster.catalog(), loopback_users, &owner, &key, &value);
+    // RabbitMQ reports this as a failed validation, too.
+    owner.resolve(authorize).await.map_err(|refusal| invalid(refusal.to_string()))?;
     let (is_new, value) = {
-        let (catalog, owner) = (api.cluster.catalog(), user.principal());
-        let authorized = warren_links::authorize(&catalog, &api.clients.settings().loopback_users, owner, &key, &value);
-        // RabbitMQ reports this as a failed validation, too.
-        authorized.map_err(|refusal| invalid(refusal.to_string()))?;
-        (catalog.parameters().get(&key).is_none(), Owned { owner: Some(owner.clone()), value }.to_stored(&catalog))
+        let catalog = api.cluster.catalog();
+        (catalog.parameters().get(&key).is_none(), Owned { owner: Some(owner), value }.to_stored(&catalog))
     };
     api.cluster.propose(&user.name, Command::SetParameter { key, value }).await?;
     Ok(status(is_new))

@@ -37,10 +37,10 @@ pub(crate) async fn redrive(
         None => u64::MAX,
         Some(count) => u64::try_from(count).map_err(|_| ApiError::bad_request("`count` must not be negative"))?,
     };
-    let from = queue(&api, &user, &vhost, &name)?;
+    let from = user.resolve(|| queue(&api, &user, &vhost, &name)).await?;
     let to = body.text("to").map(str::to_owned);
     let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: TIMEOUT };
-    redrive.check(&*api.cluster).map_err(|error| match error {
+    user.resolve(|| redrive.check(&*api.cluster)).await.map_err(|error| match error {
         RedriveError::Refused(error) => refused(error),
         RedriveError::Blocked(blocked) => blocked.into(),
     })?;

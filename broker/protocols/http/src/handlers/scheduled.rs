@@ -113,7 +113,7 @@ pub(crate) async fn local(
 ) -> Result<Json<Option<ScheduledPage>>, ApiError> {
     let query = Query::parse(uri.query());
     let (vhost, exchange) = (query.raw("vhost").unwrap_or_default(), query.raw("exchange").unwrap_or_default());
-    let (room, _) = room(&api, &user, vhost, exchange)?;
+    let (room, _) = user.resolve(|| room(&api, &user, vhost, exchange)).await?;
     Ok(Json(here(&api, room, &Page::read(&uri)?).await))
 }
 
@@ -124,7 +124,7 @@ pub(crate) async fn list(
     uri: Uri,
 ) -> Result<Json<ScheduledPage>, ApiError> {
     let page = Page::read(&uri)?;
-    let (room, leader) = room(&api, &user, &vhost, &exchange)?;
+    let (room, leader) = user.resolve(|| room(&api, &user, &vhost, &exchange)).await?;
     let silent = |why: &str| {
         ApiError::unavailable(format!("cannot list the scheduled messages of exchange '{exchange}': {why}"))
     };

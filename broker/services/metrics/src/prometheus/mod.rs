@@ -1,6 +1,7 @@
 //! `/metrics`: the node's metrics, collected for each request, with Warren's names and, in
 //! `rabbitmq.rs`, with RabbitMQ's.
 
+mod backends;
 mod balance;
 mod discards;
 mod groups;
@@ -55,6 +56,7 @@ impl Metrics {
         if is_aggregated {
             let own = registry.sub_registry_with_prefix("warren");
             node(own, self);
+            backends::register(own, &*self.cluster);
             balance::register(own, &*self.cluster).await;
             queues(own, self, &statuses, &led);
             discards::register(own, self, &led);

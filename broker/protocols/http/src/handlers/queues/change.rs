@@ -73,10 +73,9 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
         owner,
         live: api.cluster.live(),
     };
-    let present = {
-        let catalog = api.cluster.catalog();
-        Operations { catalog: &catalog, access: &access, owner }.declare_queue(declare)?
-    };
+    let check =
+        || Operations { catalog: &api.cluster.catalog(), access: &access, owner }.declare_queue(declare.clone());
+    let present = user.resolve(check).await?;
     let Present::No(declare) = present else { return Ok(false) };
     let live = api.cluster.live();
     let outcome = api.cluster.propose(&user.name, Command::DeclareQueue(DeclareQueue { live, ..*declare })).await?;

@@ -67,7 +67,9 @@ pub(crate) async fn local(
     uri: Uri,
 ) -> Result<Json<Vec<MessageGroups>>, ApiError> {
     let query = Query::parse(uri.query());
-    let parts = parts(&api, &user, query.raw("vhost").unwrap_or_default(), query.raw("name").unwrap_or_default())?;
+    let parts = user
+        .resolve(|| parts(&api, &user, query.raw("vhost").unwrap_or_default(), query.raw("name").unwrap_or_default()))
+        .await?;
     Ok(Json(led_here(&api, &parts, count(&query)?).await))
 }
 
@@ -78,7 +80,7 @@ pub(crate) async fn list(
     uri: Uri,
 ) -> Result<Json<MessageGroups>, ApiError> {
     let count = count(&Query::parse(uri.query()))?;
-    let parts = parts(&api, &user, &vhost, &name)?;
+    let parts = user.resolve(|| parts(&api, &user, &vhost, &name)).await?;
     let unavailable = |why: &str| ApiError::unavailable(format!("cannot list the groups of queue '{name}': {why}"));
     let fields = [("vhost", &vhost), ("name", &name), ("count", &count.to_string())];
     let path = format!("{LOCAL}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish());
