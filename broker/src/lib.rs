@@ -5,4 +5,5 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub mod cli;
 pub mod doctor;
+mod log_file;
 pub mod telemetry;

@@ -1,40 +1,59 @@
-//! Structured logs with `tracing`, with a level per module. They are written to standard error as
+//! Structured logs with `tracing`, with a level per module. They are written to the console or a file as
 //! text or JSON, and are also published as messages, in RabbitMQ's format.
 
 use std::fmt::Write;
+use std::io;
+use std::sync::Mutex;
 use std::time::SystemTime;
 
 use chrono::DateTime;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
-use tracing_subscriber::Layer;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{FilterExt, Targets};
 use tracing_subscriber::fmt::FormattedFields;
 use tracing_subscriber::fmt::format::{DefaultFields, JsonFields};
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
-use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
-use warren_config::{Level, LogConfig, LogFormat};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, Registry};
+use warren_config::{Console, Level, LogConfig, LogFormat};
 use warren_node::{LogLines, LogTap};
+
+use crate::log_file::LogFile;
 
 /// Starts logging for the whole process, which is possible only once. Returns the lines that the
 /// node publishes as messages.
 ///
 /// # Errors
-/// The process logs already.
-pub fn init(config: &LogConfig) -> Result<LogLines, TryInitError> {
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
-    let layer = match config.format {
-        LogFormat::Text => layer.boxed(),
-        LogFormat::Json => layer.json().flatten_event(true).boxed(),
+/// The log file cannot be opened, or the process logs already.
+pub fn init(config: &LogConfig) -> io::Result<LogLines> {
+    let console = match config.console {
+        Console::Stderr => Some(BoxMakeWriter::new(io::stderr)),
+        Console::Stdout => Some(BoxMakeWriter::new(io::stdout)),
+        Console::Off => None,
     };
+    let mut layers = Vec::from_iter(console.map(|console| output(console, config.format, filter(config))));
+    if let Some(path) = &config.file {
+        let file = LogFile::open(path, config.rotate_size.get(), config.rotate_count)?;
+        let filter = filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level)));
+        layers.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
+    }
     let (tap, lines) = LogTap::new();
     // Publishing lines causes logs below this level. If those were published as well, it would
     // never end.
-    let messages = Messages(tap).with_filter(LevelFilter::INFO);
-    tracing_subscriber::registry().with(layer.and_then(messages).with_filter(filter(config))).try_init()?;
+    layers.push(Messages(tap).with_filter(filter(config).and(LevelFilter::INFO)).boxed());
+    tracing_subscriber::registry().with(layers).try_init().map_err(io::Error::other)?;
     Ok(lines)
+}
+
+fn output(writer: BoxMakeWriter, format: LogFormat, filter: Targets) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let layer = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
+    match format {
+        LogFormat::Text => layer.with_filter(filter).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).with_filter(filter).boxed(),
+    }
 }
 
 /// Formats lines for the exchange `amq.rabbitmq.log`.

@@ -12,10 +12,16 @@ pub(super) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketA
 
 /// Reads an address that may be absent.
 pub(super) fn read_if_any<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
-    #[derive(Deserialize)]
-    struct Listen(#[serde(deserialize_with = "read")] SocketAddr);
     Ok(Option::<Listen>::deserialize(deserializer)?.map(|listen| listen.0))
 }
+
+/// Reads a list of addresses.
+pub(super) fn read_all<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<SocketAddr>, D::Error> {
+    Ok(Vec::<Listen>::deserialize(deserializer)?.into_iter().map(|listen| listen.0).collect())
+}
+
+#[derive(Deserialize)]
+struct Listen(#[serde(deserialize_with = "read")] SocketAddr);
 
 struct Address;
 

@@ -1,32 +1,40 @@
 //! A node's configuration: built-in defaults, then a TOML file, then `WARREN_*`
 //! environment variables, then command-line settings, each overriding the ones
-//! before. deploy/warren.toml is the commented sample of every option.
+//! before. [`rabbitmq`] adds RabbitMQ's files and variables as a layer below the TOML file.
+//! deploy/warren.toml is the commented sample of every option.
 
 mod address;
 pub mod auth;
 mod balancing;
+mod cluster;
 pub mod control;
 mod error;
 mod lenient;
 mod load;
+mod log;
 mod network;
 mod options;
+pub mod rabbitmq;
 mod secret;
 mod source;
 mod text;
 mod units;
+mod users;
 mod validate;
+mod write;
 
 pub use balancing::BalancingConfig;
+pub use cluster::{ClusterConfig, ImportDefinitions};
 pub use error::{ConfigError, Problem, list};
 pub use lenient::{deserialize_lenient, remove_value};
 pub use load::{load, options};
+pub use log::{Console, Level, LogConfig, LogFormat};
 pub use network::{InvalidNetwork, Network};
 pub use options::{
-    AlarmConfig, AmqpConfig, ClientCertificates, ClusterConfig, Config, Dialect, HttpConfig, Level, LogConfig,
-    LogFormat, LoginFrom, MembershipConfig, NodeConfig, OauthConfig, PeerConfig, PolicyConfig, ReplicationConfig,
-    TlsConfig, UserConfig,
+    AlarmConfig, AmqpConfig, ClientCertificates, Config, Dialect, HttpConfig, LoginFrom, MembershipConfig, NodeConfig,
+    OauthConfig, PeerConfig, PolicyConfig, ReplicationConfig, TlsConfig,
 };
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};
 pub use units::{Period, Share, Size, UnitError};
+pub use users::{Mechanism, UserConfig};

@@ -1,5 +1,6 @@
 //! Combines the layers of the configuration, and finds out which layer a mistake is in.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use figment::error::{Actual, Kind};
@@ -28,50 +29,113 @@ pub fn load(
     environment: impl IntoIterator<Item = (String, String)>,
     overrides: &[(String, String)],
 ) -> Result<Config, ConfigError> {
-    let file = file.map(SourceFile::read).transpose()?;
-    let environment = Environment::new(environment)?;
-    let mut command_line = Layer::default();
-    for (key, value) in overrides {
-        command_line.set(key, value);
+    Layers::read(file, environment, overrides)?.resolve(&Base::default())
+}
+
+/// Warren's own sources of settings.
+pub(crate) struct Layers {
+    file: Option<SourceFile>,
+    environment: Environment,
+    command_line: Layer,
+}
+
+/// Settings that were translated from another format. They apply below all [`Layers`].
+#[derive(Default)]
+pub(crate) struct Base {
+    layer: Layer,
+    /// The foreign key and its place, by option.
+    origins: BTreeMap<String, (String, Origin)>,
+}
+
+impl Base {
+    /// Sets an option, which stems from a foreign key.
+    pub(crate) fn set(&mut self, option: &str, value: Value, from: (String, Origin)) {
+        self.layer.insert(option, value);
+        self.origins.insert(option.to_owned(), from);
     }
-    let mut figment = Figment::from(Serialized::defaults(Config::default()));
-    if let Some(file) = &file {
-        figment = figment.merge(Serialized::defaults(file.values()));
+
+    /// Restates a problem in terms of the foreign key, if one has set the option.
+    fn blame(&self, problem: &Problem) -> Option<(Origin, Problem)> {
+        let option = |length| self.origins.get_key_value(&problem.path[..length].join("."));
+        let (option, (key, origin)) = (1..=problem.path.len()).rev().find_map(option)?;
+        let key = if key == option { key.clone() } else { format!("{key} ({option})") };
+        Some((origin.clone(), Problem { path: vec![key], reason: problem.reason.clone() }))
     }
-    figment = figment.merge(&environment.layer).merge(&command_line);
-    let merged = figment.data().ok().and_then(|mut profiles| profiles.remove(&Profile::Default)).unwrap_or_default();
-    let (config, mut problems) = deserialize_lenient::<Config>(Value::from(merged));
-    let config = config.map(|mut config| {
-        if let Some(file) = &file {
-            let here = |key: &str| {
-                let path: Vec<String> = key.split('.').map(str::to_owned).collect();
-                file.sets(&path) && !environment.layer.sets(&path) && !command_line.sets(&path)
-            };
-            beside(file.path(), &mut config, here);
+}
+
+impl Layers {
+    pub(crate) fn read(
+        file: Option<&Path>,
+        environment: impl IntoIterator<Item = (String, String)>,
+        overrides: &[(String, String)],
+    ) -> Result<Self, ConfigError> {
+        let file = file.map(SourceFile::read).transpose()?;
+        let environment = Environment::new(environment)?;
+        let mut command_line = Layer::default();
+        for (key, value) in overrides {
+            command_line.set(key, value);
         }
-        let wrong: Vec<String> = problems.iter().map(|problem| problem.path.join(".")).collect();
-        problems.extend(config.problems(&wrong));
-        config
-    });
-    let config = config.filter(|_| problems.is_empty()).ok_or(problems);
-    config.map_err(|problems: Vec<Problem>| {
-        let blame = |problem: Problem| {
-            let origin = if command_line.sets(&problem.path) {
-                Origin::CommandLine
-            } else if environment.layer.sets(&problem.path) {
-                Origin::Environment(Environment::variable(&problem.path))
-            } else {
-                file.as_ref().map_or(Origin::Default, |file| Origin::File(file.locate(&problem.path)))
-            };
-            (origin, problem)
-        };
-        let mut blamed: Vec<(Origin, Problem)> = problems.into_iter().map(blame).collect();
-        blamed.sort_by_key(|(origin, _)| match origin {
-            Origin::File(place) => (place.line, place.column),
-            _ => (usize::MAX, 0),
+        Ok(Self { file, environment, command_line })
+    }
+
+    /// Whether any of the layers sets an option.
+    pub(crate) fn sets(&self, option: &str) -> bool {
+        let path: Vec<String> = option.split('.').map(str::to_owned).collect();
+        self.is_in_file(&path) || self.environment.layer.sets(&path) || self.command_line.sets(&path)
+    }
+
+    fn is_in_file(&self, path: &[String]) -> bool {
+        self.file.as_ref().is_some_and(|file| file.sets(path))
+    }
+
+    /// The defaults with all layers applied, not yet validated.
+    pub(crate) fn merged(&self, base: &Base) -> Figment {
+        let mut figment = Figment::from(Serialized::defaults(Config::default())).merge(&base.layer);
+        if let Some(file) = &self.file {
+            figment = figment.merge(Serialized::defaults(file.values()));
+        }
+        figment.merge(&self.environment.layer).merge(&self.command_line)
+    }
+
+    /// Merges and validates the layers.
+    pub(crate) fn resolve(&self, base: &Base) -> Result<Config, ConfigError> {
+        let merged = self.merged(base).data().ok().and_then(|mut profiles| profiles.remove(&Profile::Default));
+        let (config, mut problems) = deserialize_lenient::<Config>(Value::from(merged.unwrap_or_default()));
+        let config = config.map(|mut config| {
+            if let Some(file) = &self.file {
+                let here = |key: &str| {
+                    let path: Vec<String> = key.split('.').map(str::to_owned).collect();
+                    file.sets(&path) && !self.environment.layer.sets(&path) && !self.command_line.sets(&path)
+                };
+                beside(file.path(), &mut config, here);
+            }
+            let wrong: Vec<String> = problems.iter().map(|problem| problem.path.join(".")).collect();
+            problems.extend(config.problems(&wrong));
+            config
         });
-        ConfigError::Invalid(blamed)
-    })
+        config.filter(|_| problems.is_empty()).ok_or_else(|| {
+            let mut blamed: Vec<_> = problems.into_iter().map(|problem| self.blame(base, problem)).collect();
+            blamed.sort_by_key(|(origin, _)| match origin {
+                Origin::File(place) => (place.line, place.column),
+                _ => (usize::MAX, 0),
+            });
+            ConfigError::Invalid(blamed)
+        })
+    }
+
+    /// Finds the layer that a problem is in.
+    fn blame(&self, base: &Base, problem: Problem) -> (Origin, Problem) {
+        let origin = if self.command_line.sets(&problem.path) {
+            Origin::CommandLine
+        } else if self.environment.layer.sets(&problem.path) {
+            Origin::Environment(Environment::variable(&problem.path))
+        } else if let Some(blamed) = base.blame(&problem).filter(|_| !self.is_in_file(&problem.path)) {
+            return blamed;
+        } else {
+            self.file.as_ref().map_or(Origin::Default, |file| Origin::File(file.locate(&problem.path)))
+        };
+        (origin, problem)
+    }
 }
 
 /// Makes the paths in a file relative to the file's directory. Other paths are relative to the
@@ -84,6 +148,7 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
     for (key, path) in [
         ("node.pid-file", &mut config.node.pid_file),
         ("cluster.definitions", &mut config.cluster.definitions),
+        ("log.file", &mut config.log.file),
         ("policy.file", &mut config.policy.file),
         ("cluster.secret-file", &mut config.cluster.secret_file),
         ("http.drills", &mut config.http.drills),
@@ -190,8 +255,13 @@ impl Layer {
     /// Sets a key that is given with dots. If the default is a text, the value stays a text, so
     /// that a password of digits needs no quotes.
     fn set(&mut self, key: &str, value: &str) {
-        let text = defaults_at(key).is_some_and(|default| matches!(default, Value::String(..)));
+        let text = ["cluster.secret", "cluster.display-name"].contains(&key)
+            || defaults_at(key).is_some_and(|default| matches!(default, Value::String(..)));
         let value = if text { Value::from(value) } else { value.parse().unwrap_or_else(|_| Value::from(value)) };
+        self.insert(key, value);
+    }
+
+    fn insert(&mut self, key: &str, value: Value) {
         let nested = nest(key, value).into_dict().unwrap_or_default();
         self.settings = std::mem::take(&mut self.settings).merge(Serialized::defaults(nested));
     }

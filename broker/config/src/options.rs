@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Network, Period, Secret, Share, Size, SourceError, address};
+use crate::{ClusterConfig, LogConfig, Mechanism, Network, Period, Share, Size, UserConfig, address};
 
 /// All options of a node. In files, an option has the name of its field, with hyphens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,6 +81,13 @@ pub struct AmqpConfig {
     /// Where clients connect.
     #[serde(deserialize_with = "address::read")]
     pub listen: SocketAddr,
+    /// Further addresses for clients.
+    #[serde(deserialize_with = "address::read_all")]
+    pub also_listen: Vec<SocketAddr>,
+    /// Whether the node listens for clients without TLS.
+    pub plaintext: bool,
+    /// The SASL mechanisms that are offered, in order of preference.
+    pub mechanisms: Vec<Mechanism>,
     /// The product name that is announced to clients. Some of them change their behaviour by it.
     pub product: String,
     /// The version that is announced to clients.
@@ -117,6 +124,9 @@ pub struct TlsConfig {
     /// Where clients connect with TLS; absent = nowhere.
     #[serde(deserialize_with = "address::read_if_any")]
     pub listen: Option<SocketAddr>,
+    /// Further addresses for clients with TLS.
+    #[serde(deserialize_with = "address::read_all")]
+    pub also_listen: Vec<SocketAddr>,
     /// The node's certificate and the intermediate ones up to its authority, as PEM.
     pub certificate: Option<PathBuf>,
     /// The certificate's private key, as PEM.
@@ -215,29 +225,6 @@ pub enum Dialect {
     First,
 }
 
-/// `[cluster]`
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ClusterConfig {
-    /// The cluster's name; nodes of other clusters are refused.
-    pub name: String,
-    /// Membership addresses (`host:port`) of some nodes; the first one forms a new
-    /// cluster. Empty = a cluster of this node alone.
-    pub seeds: Vec<String>,
-    /// How many nodes a new cluster waits for before it forms; absent = as many
-    /// as there are seeds.
-    pub expected_size: Option<usize>,
-    /// The definitions that a new cluster starts with, a file as RabbitMQ exports it.
-    pub definitions: Option<PathBuf>,
-    /// The file with the secret by which the cluster's nodes know each other; absent = they
-    /// believe everybody.
-    pub secret_file: Option<PathBuf>,
-    /// Whether nodes without the secret are admitted, too: while a running cluster gets one.
-    pub admit_without_secret: bool,
-    /// How long a node may serve consumers without the catalog's renewal (§6.7).
-    pub lease: Period,
-}
-
 /// `[replication]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -269,46 +256,6 @@ pub struct PolicyConfig {
     pub file: Option<PathBuf>,
 }
 
-/// `[log]`
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct LogConfig {
-    /// The level of modules that have none of their own.
-    pub level: Level,
-    /// Whether lines are for people (`text`) or for machines (`json`). Each event is one line.
-    pub format: LogFormat,
-    /// The levels of single modules, named as in the log's lines.
-    pub modules: BTreeMap<String, Level>,
-}
-
-/// How much is logged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Level {
-    /// Nothing.
-    Off,
-    /// What an operator has to act on.
-    Error,
-    /// What an operator may have to act on.
-    Warn,
-    /// What happened to the node and the cluster.
-    Info,
-    /// What happened to single connections and queues.
-    Debug,
-    /// Everything.
-    Trace,
-}
-
-/// The shape of a log line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// For people.
-    Text,
-    /// One JSON object a line.
-    Json,
-}
-
 /// `[alarms]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -317,20 +264,8 @@ pub struct AlarmConfig {
     pub memory_high_watermark: Share,
     /// Free disk space below which publishers are blocked on all nodes.
     pub disk_free_limit: Size,
-}
-
-/// `[users]`
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct UserConfig {
-    /// The administrator made when a cluster forms.
-    pub default_user: String,
-    /// Its password.
-    pub default_password: Secret,
-    /// The file that holds it instead.
-    pub default_password_file: Option<PathBuf>,
-    /// Users who may connect from the node's own machine only.
-    pub loopback_only: Vec<String>,
+    /// That limit as a multiple of the node's memory. It replaces `disk_free_limit`.
+    pub disk_free_limit_relative: Option<f64>,
 }
 
 /// `[oauth]`, with RabbitMQ's names. Clients may log in with access tokens if it says where the keys
@@ -397,6 +332,9 @@ impl Default for AmqpConfig {
     fn default() -> Self {
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 5672)),
+            also_listen: Vec::new(),
+            plaintext: true,
+            mechanisms: vec![Mechanism::External, Mechanism::Plain, Mechanism::AmqPlain],
             product: "RabbitMQ".to_owned(),
             version: "3.13.7".to_owned(),
             max_connections: 10_000,
@@ -443,20 +381,6 @@ impl Default for HttpConfig {
     }
 }
 
-impl Default for ClusterConfig {
-    fn default() -> Self {
-        Self {
-            name: "warren".to_owned(),
-            seeds: Vec::new(),
-            expected_size: None,
-            definitions: None,
-            secret_file: None,
-            admit_without_secret: false,
-            lease: Period::millis(600),
-        }
-    }
-}
-
 impl Default for ReplicationConfig {
     fn default() -> Self {
         Self {
@@ -472,40 +396,22 @@ impl Default for ReplicationConfig {
     }
 }
 
-impl Default for LogConfig {
-    fn default() -> Self {
-        let quiet = ["chitchat", "h2", "hyper", "tonic", "tower", "ureq"];
-        let mut modules: BTreeMap<_, _> = quiet.iter().map(|module| ((*module).to_owned(), Level::Warn)).collect();
-        // It reports every late heartbeat. Membership logs what matters of that.
-        modules.insert("openraft".to_owned(), Level::Off);
-        // The audit log is independent of the general level.
-        modules.insert("audit".to_owned(), Level::Info);
-        Self { level: Level::Info, format: LogFormat::Text, modules }
-    }
-}
-
 impl Default for AlarmConfig {
     fn default() -> Self {
-        Self { memory_high_watermark: Share::Percent(40), disk_free_limit: Size::mib(512) }
-    }
-}
-
-impl Default for UserConfig {
-    fn default() -> Self {
         Self {
-            default_user: "guest".to_owned(),
-            default_password: "guest".into(),
-            default_password_file: None,
-            loopback_only: vec!["guest".to_owned()],
+            memory_high_watermark: Share::Percent(40),
+            disk_free_limit: Size::mib(512),
+            disk_free_limit_relative: None,
         }
     }
 }
 
-impl ClusterConfig {
-    /// How many nodes a new cluster consists of when it forms.
+impl AlarmConfig {
+    /// The free disk space in bytes below which publishers are blocked, on a node with this many bytes of memory.
     #[must_use]
-    pub fn size(&self) -> usize {
-        self.expected_size.unwrap_or(self.seeds.len()).max(1)
+    pub fn min_disk_free(&self, memory: Option<u64>) -> u64 {
+        let relative = self.disk_free_limit_relative.zip(memory);
+        relative.map_or(self.disk_free_limit.get(), |(factor, memory)| (factor * memory as f64) as u64)
     }
 }
 
@@ -533,21 +439,22 @@ impl HttpConfig {
     }
 }
 
-impl UserConfig {
-    /// The password of the default user.
-    ///
-    /// # Errors
-    /// If it is in a file that cannot be read.
-    pub fn password(&self) -> Result<Secret, SourceError> {
-        self.default_password_file.as_deref().map_or_else(|| Ok(self.default_password.clone()), Secret::read)
-    }
-}
-
 fn advertised(advertise: Option<&str>, listen: SocketAddr) -> String {
     advertise.map_or_else(|| listen.to_string(), str::to_owned)
 }
 
 impl Config {
+    /// The addresses for AMQP clients without TLS, and those with TLS.
+    #[must_use]
+    pub fn amqp_addresses(&self) -> [Vec<SocketAddr>; 2] {
+        let all = |first: Option<SocketAddr>, others: &[SocketAddr]| match first {
+            Some(first) if !self.node.votes_only => [&[first], others].concat(),
+            _ => Vec::new(),
+        };
+        let plain = self.amqp.plaintext.then_some(self.amqp.listen);
+        [all(plain, &self.amqp.also_listen), all(self.tls.listen, &self.tls.also_listen)]
+    }
+
     /// Whether other machines can reach the ports for the cluster's nodes.
     #[must_use]
     pub fn is_reachable(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Secret values, and the files that they are read from.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -19,6 +20,12 @@ impl Secret {
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// Whether the secret is long and varied enough to be a cluster secret: 32 characters, ten of them different.
+    #[must_use]
+    pub fn is_strong(&self) -> bool {
+        self.0.chars().count() >= 32 && self.0.chars().collect::<BTreeSet<_>>().len() >= 10
     }
 
     /// Reads a secret from a file. The end of its last line does not count.

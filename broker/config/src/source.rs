@@ -174,7 +174,7 @@ pub fn read_text(path: &Path) -> Result<String, SourceError> {
 }
 
 /// The line and column of a byte offset.
-fn place(file: &Path, text: &str, offset: usize) -> Place {
+pub(crate) fn place(file: &Path, text: &str, offset: usize) -> Place {
     let before = text.get(..offset).unwrap_or(text);
     Place {
         file: file.to_owned(),

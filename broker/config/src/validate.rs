@@ -107,9 +107,29 @@ impl Config {
         expect(
             !self.cluster.admit_without_secret
                 || self.cluster.secret_file.is_some()
+                || self.cluster.secret.is_some()
                 || !known(&["cluster.secret-file"]),
             "cluster.secret-file",
             "expected a file, since cluster.admit-without-secret is set",
+        );
+        expect(
+            self.cluster.secret.as_ref().is_none_or(|secret| {
+                secret.is_strong() || self.cluster.allow_weak_secret && !secret.expose().is_empty()
+            }),
+            "cluster.secret",
+            "expected at least 32 random characters; generate them with `warren secret`",
+        );
+        expect(!self.amqp.mechanisms.is_empty(), "amqp.mechanisms", "expected at least one supported mechanism");
+        expect(
+            self.tls.listen.is_some() || self.tls.also_listen.is_empty() || !known(&["tls.listen"]),
+            "tls.listen",
+            "expected an address, since tls.also-listen is set",
+        );
+        expect(!self.users.default_vhost.is_empty(), "users.default-vhost", "expected a name, found an empty string");
+        expect(
+            self.alarms.disk_free_limit_relative.is_none_or(|factor| (0.0..=1000.0).contains(&factor)),
+            "alarms.disk-free-limit-relative",
+            "expected 0.0 to 1000.0",
         );
         expect(self.cluster.expected_size != Some(0), "cluster.expected-size", "expected at least 1");
         expect(

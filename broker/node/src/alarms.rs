@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_config::{AlarmConfig, Config, Share};
+use warren_config::{AlarmConfig, Config};
 use warren_http_client::model::Resources;
 use warren_membership::Membership;
 use warren_trust::Trust;
@@ -90,12 +90,13 @@ fn reason(membership: &Membership, own: &[String]) -> Option<Arc<str>> {
 }
 
 fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
+    let total = memory("self");
     Resources {
         // A resource that cannot be measured raises no alarm.
         memory_used: resident().unwrap_or(0),
-        memory_limit: limit(limits.memory_high_watermark),
+        memory_limit: limits.memory_high_watermark.of(total.unwrap_or(u64::MAX)),
         disk_free: free(data).unwrap_or(u64::MAX),
-        disk_free_limit: limits.disk_free_limit.get(),
+        disk_free_limit: limits.min_disk_free(total),
     }
 }
 
@@ -107,10 +108,6 @@ fn alarms(resources: &Resources) -> Vec<String> {
         .filter(|(raised, _)| *raised)
         .map(|(_, name)| name.to_owned())
         .collect()
-}
-
-fn limit(share: Share) -> u64 {
-    share.of(memory("self").unwrap_or(u64::MAX))
 }
 
 /// This process's resident memory in bytes.
@@ -163,15 +160,22 @@ pub fn free(directory: &Path) -> Option<u64> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_config::Size;
+    use warren_config::{Share, Size};
 
     use super::*;
 
     #[test]
     fn both_resources_are_measured() {
-        let calm = AlarmConfig { memory_high_watermark: Share::Percent(100), disk_free_limit: Size::bytes(0) };
+        let calm = AlarmConfig {
+            memory_high_watermark: Share::Percent(100),
+            disk_free_limit: Size::bytes(0),
+            disk_free_limit_relative: None,
+        };
         assert!(alarms(&measure(&calm, Path::new("/"))).is_empty());
-        let strict = AlarmConfig { memory_high_watermark: Share::Percent(0), disk_free_limit: Size::bytes(u64::MAX) };
+        let strict =
+            AlarmConfig { memory_high_watermark: Share::Percent(0), disk_free_limit: Size::bytes(u64::MAX), ..calm };
+        let relative = AlarmConfig { disk_free_limit_relative: Some(2.0), ..calm };
+        assert_eq!(measure(&relative, Path::new("/")).disk_free_limit, 2 * memory("self").unwrap());
         assert_eq!(alarms(&measure(&strict, Path::new("/"))), [MEMORY, DISK]);
         assert!(resident().unwrap() < memory("self").unwrap());
     }

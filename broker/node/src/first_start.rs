@@ -1,67 +1,142 @@
-//! The initial content of a new cluster: its definitions, or the first administrator and the default
-//! vhost, as in RabbitMQ. Every node creates them if it starts and finds no user at all. Doing so
+//! The configured content of a cluster: its definitions, or the first administrator and the default
+//! vhost, as in RabbitMQ. Every node creates the latter if it starts and finds no user at all. Doing so
 //! twice changes nothing.
 
-use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sha2::{Digest, Sha256};
 use warren_broker::events;
 use warren_broker::passwords::hash;
 use warren_broker::ports::CatalogAccess;
-use warren_catalog::{Command, Outcome, Permissions, State};
+use warren_catalog::{Command, Outcome, Pattern, Permissions, State};
+use warren_config::{ImportDefinitions, UserConfig, read_text};
 use warren_membership::ProposeError;
+use warren_service::globals;
 
 use super::NodeError;
 use super::handle::{self, Node};
 
-const VHOST: &str = "/";
+/// The global parameter with the digest of the definitions that were imported last, under RabbitMQ's name.
+const DIGEST: &str = "imported_definition_hashes";
 /// How often a proposal that timed out is repeated: five minutes in total with the default timeout.
 const MAX_RETRIES: u32 = 30;
 
-/// Creates them unless the catalog has a user.
+/// Applies the configured definitions, default user and global parameters.
 pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
+    let cluster = &node.config.cluster;
     let has_users = || node.catalog().users().len() > 0;
-    if has_users() {
+    match (&cluster.definitions, cluster.import_definitions) {
+        (Some(path), ImportDefinitions::EveryStart | ImportDefinitions::WhenChanged) => {
+            import(node, path).await?;
+            if !has_users() {
+                tracing::warn!("the definitions contain no user, and no default user is created with them");
+            }
+        }
+        (definitions, _) => {
+            if let Some(path) = definitions.as_ref().filter(|_| !has_users()) {
+                import(node, path).await?;
+            }
+            if !has_users() {
+                create_default_user(node).await.map_err(|error| NodeError::FirstUser(error.to_string()))?;
+            }
+        }
+    }
+    match &cluster.display_name {
+        Some(name) => set_global(node, globals::CLUSTER_NAME, name).await,
+        None => Ok(()),
+    }
+}
+
+async fn import(node: &Arc<Node>, path: &Path) -> Result<(), NodeError> {
+    let failed = |file: &Path, reason: String| NodeError::Definitions { file: file.to_owned(), reason };
+    let (mut files, mut digest) = (Vec::new(), Sha256::new());
+    for file in definition_files(path).map_err(|error| failed(path, error.to_string()))? {
+        let text = read_text(&file).map_err(|error| failed(&file, error.to_string()))?;
+        digest.update(Sha256::digest(&text));
+        files.push((file, text));
+    }
+    let digest = format!("{:x}", digest.finalize());
+    let compares = node.config.cluster.import_definitions == ImportDefinitions::WhenChanged;
+    if compares && global_update(&node.catalog(), DIGEST, &digest).is_none() {
+        tracing::info!(path = %path.display(), "definitions are unchanged; skipping the import");
         return Ok(());
     }
-    if let Some(file) = node.config.cluster.definitions.clone() {
-        let wrong = |reason: String| NodeError::Definitions { file: file.clone(), reason };
-        let text = tokio::fs::read_to_string(&file).await.map_err(|error| wrong(error.to_string()))?;
-        let imported = warren_definitions::load(&**node, text).await.map_err(|error| wrong(error.to_string()))?;
+    for (file, text) in files {
+        let imported =
+            warren_definitions::load(&**node, text).await.map_err(|error| failed(&file, error.to_string()))?;
         tracing::info!(file = %file.display(), changes = imported.changes, "definitions are imported");
         for note in &imported.notes {
             tracing::info!("{}:{note}", file.display());
         }
-        if has_users() {
-            return Ok(());
+    }
+    if compares { set_global(node, DIGEST, &digest).await } else { Ok(()) }
+}
+
+/// The file itself, or the JSON files of a directory in alphabetical order.
+fn definition_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    for entry in path.read_dir()? {
+        let file = entry?.path();
+        if file.is_file() && file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json")) {
+            files.push(file);
+        } else if file.is_file() {
+            tracing::warn!(file = %file.display(), "skipping a definitions file whose name does not end in .json");
         }
     }
-    let users = &node.config.users;
-    let password = users.password().map_err(|error| NodeError::FirstUser(error.to_string()))?;
-    let password_hash = hash(password.expose().to_owned()).await;
-    let password_hash = password_hash.map_err(|error| NodeError::FirstUser(error.to_string()))?;
+    files.sort();
+    Ok(files)
+}
+
+async fn set_global(node: &Node, name: &'static str, value: &str) -> Result<(), NodeError> {
     let propose = |command| handle::propose(&node.membership, &node.events, events::BROKER, command);
-    let next = || next_command(&node.catalog(), &users.default_user, &password_hash);
-    propose_all(next, propose).await.map_err(|error| NodeError::FirstUser(error.to_string()))
+    // Other nodes may be configured with another value, so one accepted proposal is enough.
+    let is_done = std::cell::Cell::new(false);
+    let next = || global_update(&node.catalog(), name, value).filter(|_| !is_done.get());
+    let once = |command| async { propose(command).await.inspect(|_| is_done.set(true)) };
+    propose_all(next, once).await.map_err(|error| NodeError::Parameter(name, error))
+}
+
+/// The command that sets a global parameter, unless it has that value.
+fn global_update(catalog: &State, name: &str, value: &str) -> Option<Command> {
+    let (key, value) = (globals::key(name), serde_json::Value::from(value).to_string());
+    (catalog.parameters().get(&key) != Some(&value)).then_some(Command::SetParameter { key, value })
+}
+
+async fn create_default_user(node: &Node) -> Result<(), Box<dyn std::error::Error>> {
+    let users = &node.config.users;
+    // A failure after the user exists would leave it without permissions.
+    for pattern in [&users.default_configure, &users.default_write, &users.default_read] {
+        Pattern::check(pattern).map_err(|error| format!("invalid permission {pattern:?}: {error}"))?;
+    }
+    let password_hash = hash(users.password()?.expose().to_owned()).await?;
+    let propose = |command| handle::propose(&node.membership, &node.events, events::BROKER, command);
+    Ok(propose_all(|| next_command(&node.catalog(), users, &password_hash), propose).await?)
 }
 
 /// The next step towards the default vhost, user and permissions; `None` when nothing is left to do.
 /// Deriving it from the catalog keeps a late retry from overwriting what other nodes or an
 /// administrator have done meanwhile.
-fn next_command(catalog: &State, user: &str, password_hash: &str) -> Option<Command> {
-    let has_vhost = catalog.vhost(VHOST).is_ok();
+fn next_command(catalog: &State, users: &UserConfig, password_hash: &str) -> Option<Command> {
+    let (user, vhost) = (users.default_user.clone(), users.default_vhost.clone());
+    let has_vhost = catalog.vhost(&vhost).is_ok();
     if catalog.users().len() == 0 {
-        let (name, password_hash) = (user.to_owned(), password_hash.to_owned());
+        let tags = users.default_tags.iter().cloned().collect();
         return Some(match has_vhost {
-            true => Command::PutUser { name, password_hash, tags: BTreeSet::from(["administrator".to_owned()]) },
-            false => Command::PutVhost { name: VHOST.to_owned() },
+            true => Command::PutUser { name: user, password_hash: password_hash.to_owned(), tags },
+            false => Command::PutVhost { name: vhost },
         });
     }
-    let (user, vhost) = (user.to_owned(), VHOST.to_owned());
-    (has_vhost && catalog.user(&user)?.permissions.is_empty()).then(|| Command::SetPermissions {
+    let [configure, write, read] =
+        [&users.default_configure, &users.default_write, &users.default_read].map(Pattern::new);
+    let permissions = Permissions { configure, write, read };
+    (has_vhost && catalog.user(&user)?.permissions.is_empty()).then_some(Command::SetPermissions {
         user,
         vhost,
-        permissions: Permissions::all(),
+        permissions,
     })
 }
 
@@ -77,7 +152,7 @@ async fn propose_all<F: Future<Output = Result<Outcome, ProposeError>>>(
             Ok(_) => {}
             Err(error @ ProposeError::Unavailable(_)) if retries < MAX_RETRIES => {
                 retries += 1;
-                tracing::warn!(%error, "cannot create the default user yet; retrying");
+                tracing::warn!(%error, "cannot update the catalog yet; retrying");
             }
             Err(error) => return Err(error),
         }
@@ -107,8 +182,8 @@ mod tests {
             }
             ready(Err(timeout()))
         };
-        propose_all(|| next_command(&catalog.borrow(), "guest", "hash"), propose).await.unwrap();
-        assert!(catalog.borrow().may_enter("guest", VHOST));
+        propose_all(|| next_command(&catalog.borrow(), &UserConfig::default(), "hash"), propose).await.unwrap();
+        assert!(catalog.borrow().may_enter("guest", "/"));
         assert_eq!(attempts.get(), 6);
     }
 
@@ -120,7 +195,9 @@ mod tests {
                 attempts.set(attempts.get() + 1);
                 ready(Err(error.clone()))
             };
-            assert!(propose_all(|| next_command(&State::default(), "guest", "hash"), propose).await.is_err());
+            assert!(
+                propose_all(|| next_command(&State::default(), &UserConfig::default(), "hash"), propose).await.is_err()
+            );
             assert_eq!(attempts.get(), expected);
         }
     }
@@ -128,9 +205,10 @@ mod tests {
     #[test]
     fn the_default_user_is_not_added_to_a_cluster_with_other_users() {
         let mut catalog = State::default();
-        while let Some(command) = next_command(&catalog, "admin", "hash") {
+        let admin = UserConfig { default_user: "admin".to_owned(), ..UserConfig::default() };
+        while let Some(command) = next_command(&catalog, &admin, "hash") {
             catalog.apply(&command).0.unwrap();
         }
-        assert_eq!(next_command(&catalog, "guest", "hash"), None);
+        assert_eq!(next_command(&catalog, &UserConfig::default(), "hash"), None);
     }
 }

@@ -11,7 +11,7 @@
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
 //!   open files
 //! - `readiness.rs` decides whether a node without a majority reports ready
-//! - `first_start.rs` sets up a new cluster; `log.rs` publishes the log to its exchange
+//! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
 
 mod alarms;
 mod catalog_requests;
@@ -52,6 +52,7 @@ use warren_broker::shard::{Shards, ShardsConfig, StartError};
 use warren_broker::transfer;
 use warren_catalog::Led;
 use warren_clients::{Clients, Registry};
+use warren_config::rabbitmq::storage::{self, StorageError};
 use warren_config::{Config, HttpConfig};
 use warren_http_client::model::Resources;
 use warren_membership::{Membership, MembershipError};
@@ -64,6 +65,7 @@ use catalog_requests::Proposals;
 use events::{CatalogEvents, PeerEvents};
 use handle::{Node, Stage};
 pub use log::{LogLines, LogTap};
+pub use settings::trust;
 use tasks::Tasks;
 
 /// How long clients may take to close their connections when the node stops.
@@ -81,6 +83,9 @@ pub enum NodeError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The data directory is RabbitMQ's.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     /// The queues in it cannot be used, or there is no thread for them.
     #[error(transparent)]
     Shards(#[from] StartError),
@@ -106,7 +111,10 @@ pub enum NodeError {
     /// The first administrator could not be made.
     #[error("cannot create the default user: {0}")]
     FirstUser(String),
-    /// The definitions for a new cluster cannot be imported.
+    /// A configured global parameter cannot be stored.
+    #[error("cannot store the global parameter {0}: {1}")]
+    Parameter(&'static str, warren_membership::ProposeError),
+    /// The definitions cannot be imported.
     #[error("cluster.definitions: {}: {reason}", file.display())]
     Definitions {
         /// The file.
@@ -132,25 +140,36 @@ impl NodeError {
 }
 
 /// Runs a node until `stop`, then hands over its work before it ends, so that clients need not wait
-/// for an election.
+/// for an election. `on_serving` is called when the definitions are imported and clients can log in.
 ///
 /// # Errors
 /// If it cannot start, or cannot continue.
-pub fn run(config: Config, log: LogLines, stop: Boxed<()>) -> Boxed<Result<(), NodeError>> {
+pub fn run(
+    config: Config,
+    log: LogLines,
+    on_serving: Box<dyn FnOnce()>,
+    stop: Boxed<()>,
+) -> Boxed<Result<(), NodeError>> {
     // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks in this crate,
     // which is fully optimized.
-    Box::pin(serve(config, log, stop))
+    Box::pin(serve(config, log, on_serving, stop))
 }
 
 type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;
 
-async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), NodeError> {
+async fn serve(
+    config: Config,
+    log: LogLines,
+    on_serving: Box<dyn FnOnce()>,
+    signal: Boxed<()>,
+) -> Result<(), NodeError> {
     // Declared first, so that the socket disappears last: `rabbitmqctl shutdown` waits for that.
     let requested = CancellationToken::new();
     let mut control = settings::control(&config, requested.clone())?;
     let mut stop = std::pin::pin!(requested.run_until_cancelled(signal));
+    storage::check(&config.node.data)?;
     // Listeners come first, so that a wrong address is reported before anything else happens.
-    let trust = settings::trust(&config)?;
+    let trust = trust(&config).map_err(NodeError::Secret)?;
     let peer = bind("peer.listen", config.peer.listen).await?;
     let http = bind("http.listen", config.http.listen).await?;
     let metrics = metrics(&config.http).await?;
@@ -166,7 +185,7 @@ async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), N
     let (waits, waits_for) = watch::channel(None);
     let starting = tokio::spawn(warren_http::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
-    let listeners = settings::listeners(&config, &http, metrics.as_ref(), amqp_listeners.first())?;
+    let listeners = settings::listeners(&config, &http, metrics.as_ref(), &amqp_listeners)?;
 
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
@@ -324,6 +343,7 @@ async fn serve(config: Config, log: LogLines, signal: Boxed<()>) -> Result<(), N
     *node.stage.lock() = Stage::Serving;
     tasks.spawn(clients::log_outages(Arc::clone(&node)));
     info!(node = config.node.name, "serving");
+    on_serving();
 
     let ended = tokio::select! {
         _ = &mut stop => Ok(()),

@@ -1,10 +1,10 @@
 //! Turns the configuration into the settings of the node's parts.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
 use warren_catalog::VOTES_ONLY;
 use warren_clients::listener::Listener;
@@ -80,19 +80,21 @@ pub(super) fn amqp(config: &Config) -> warren_amqp_server::Settings {
         frame_max: u32::try_from(amqp.frame_max.get()).unwrap_or(u32::MAX),
         heartbeat: u16::try_from(amqp.heartbeat.get().as_secs()).unwrap_or(u16::MAX),
     };
-    warren_amqp_server::Settings { product: amqp.product.clone(), version: amqp.version.clone(), tuning }
+    warren_amqp_server::Settings {
+        product: amqp.product.clone(),
+        version: amqp.version.clone(),
+        tuning,
+        mechanisms: amqp.mechanisms.iter().map(|mechanism| mechanism.name()).collect(),
+        anonymous: (config.users.anonymous_user.clone(), config.users.anonymous_password.clone()),
+    }
 }
 
-/// Binds the AMQP listeners: the plain one, and then the one for TLS if it is configured. A node that only votes has none.
+/// Binds the AMQP listeners: the plain ones, and then those for TLS. A node that only votes has none.
 pub(super) fn amqp_listeners(config: &Config) -> io::Result<Vec<Listener>> {
-    if config.node.votes_only {
-        return Ok(Vec::new());
-    }
-    let mut listeners = vec![Listener::bind(config.amqp.listen, None)?];
-    if let Some(address) = config.tls.listen {
-        listeners.push(Listener::bind(address, Some(tls::Server::new(config.tls.clone())?))?);
-    }
-    Ok(listeners)
+    let [plain, secured] = config.amqp_addresses();
+    let plain = plain.into_iter().map(|address| Listener::bind(address, None));
+    let secure = |address| Listener::bind(address, Some(tls::Server::new(config.tls.clone())?));
+    plain.chain(secured.into_iter().map(secure)).collect()
 }
 
 /// How the HTTP API is encrypted, if it is.
@@ -133,24 +135,32 @@ pub(super) fn listeners(
     config: &Config,
     http: &TcpListener,
     metrics: Option<&TcpListener>,
-    amqp: Option<&Listener>,
+    amqp: &[Listener],
 ) -> io::Result<Vec<(&'static str, SocketAddr)>> {
     let http = http.local_addr()?;
-    let mut listeners = Vec::from_iter(amqp.map(|amqp| ("amqp", amqp.address())));
+    let (plain, secured) = amqp.split_at(config.amqp_addresses()[0].len());
+    let mut listeners = Vec::from_iter(plain.iter().map(|amqp| ("amqp", amqp.address())));
     listeners.push((HTTP, http));
     // The same listener takes both.
     listeners.extend(config.http.certificate.as_ref().map(|_| (HTTPS, http)));
     if let Some(metrics) = metrics {
         listeners.push((METRICS, metrics.local_addr()?));
     }
-    listeners.extend(config.tls.listen.filter(|_| amqp.is_some()).map(|secured| (SECURED, secured)));
+    listeners.extend(secured.iter().map(|amqp| (SECURED, amqp.address())));
     Ok(listeners)
 }
 
-/// Whom the node takes for a node of its cluster.
-pub(super) fn trust(config: &Config) -> Result<Trust, NodeError> {
-    let Some(file) = &config.cluster.secret_file else { return Ok(Trust::everybody()) };
-    Trust::read(file, config.cluster.admit_without_secret).map_err(NodeError::Secret)
+/// Which peers the node accepts as members of its cluster.
+///
+/// # Errors
+/// The secret's file is unreadable or invalid.
+pub fn trust(config: &Config) -> io::Result<Trust> {
+    let cluster = &config.cluster;
+    match (&cluster.secret_file, &cluster.secret) {
+        (Some(file), _) => Trust::read(file, cluster.admit_without_secret),
+        (None, Some(secret)) => Trust::of_secret(secret.expose(), cluster.admit_without_secret),
+        (None, None) => Ok(Trust::everybody()),
+    }
 }
 
 /// The settings of membership. Addresses are resolved, and ports that were 0 have their actual
@@ -165,11 +175,11 @@ pub(super) async fn membership(
     let peer = peer.local_addr()?;
     let http = http.local_addr()?;
     let advertise = match &config.membership.advertise {
-        Some(address) => Some(resolve("membership.advertise", address).await?),
+        Some(address) => Some(resolve("membership.advertise", address, config.membership.listen, config).await?),
         None => None,
     };
     let peer_address = match &config.peer.advertise {
-        Some(address) => resolve("peer.advertise", address).await?,
+        Some(address) => resolve("peer.advertise", address, peer, config).await?,
         None => peer,
     };
     Ok(warren_membership::MembershipConfig {
@@ -198,10 +208,34 @@ fn balancing(config: &BalancingConfig) -> BalancingSettings {
     }
 }
 
-async fn resolve(option: &'static str, address: &str) -> Result<SocketAddr, NodeError> {
+/// Resolves the advertised address of a listener.
+async fn resolve(
+    option: &'static str,
+    address: &str,
+    listen: SocketAddr,
+    config: &Config,
+) -> Result<SocketAddr, NodeError> {
     let failed = |error| NodeError::Address { option, value: address.to_owned(), error };
-    let mut found = tokio::net::lookup_host(address).await.map_err(failed)?;
-    found.next().ok_or_else(|| failed(io::Error::new(io::ErrorKind::NotFound, "no such host")))
+    let found = lookup_host(address).await.map_err(failed)?.min_by_key(|found| listen.is_ipv4() && found.is_ipv6());
+    let mut found = found.ok_or_else(|| failed(io::Error::new(io::ErrorKind::NotFound, "no such host")))?;
+    // Debian resolves a machine's own name to 127.0.1.1, where no other machine reaches it.
+    if found.ip().is_loopback() && listen.ip().is_unspecified() && address.parse::<SocketAddr>().is_err() {
+        found.set_ip(address_towards(&config.cluster.seeds, listen.ip()).await.unwrap_or(found.ip()));
+    }
+    Ok(found)
+}
+
+/// The local address that leads to the first seed outside the loopback network. No packet is sent.
+async fn address_towards(seeds: &[String], any: IpAddr) -> Option<IpAddr> {
+    for seed in seeds {
+        for address in lookup_host(seed).await.into_iter().flatten().filter(|it| !it.ip().is_loopback()) {
+            let socket = UdpSocket::bind((any, 0)).ok()?;
+            if let Ok(local) = socket.connect(address).and_then(|()| socket.local_addr()) {
+                return Some(local.ip().to_canonical());
+            }
+        }
+    }
+    None
 }
 
 /// The settings of the HTTP API.

@@ -24,6 +24,7 @@ mod parameters;
 mod permissions;
 mod policy;
 mod queues;
+mod rabbitmq_server;
 mod rebalance;
 mod recover;
 mod restore;
@@ -145,6 +146,9 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main() -> ExitCode {
     descriptors::raise();
+    if rabbitmq_server::is_called() {
+        return rabbitmq_server::main().unwrap_or_else(|error| complain(&error));
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && std::env::args().any(|arg| arg == "--json") => {

@@ -5,10 +5,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use warren_broker::restart;
+use warren_config::rabbitmq::{self, Environment, Loaded};
 use warren_config::{Config, load};
+use warren_node::LogLines;
 
 use super::error::ValueError;
-use super::{CliError, output};
+use super::{CliError, output, rabbitmq_server};
 use crate::telemetry;
 
 /// Pause before a node restarts itself, so that a lasting shortage does not make it restart in a
@@ -31,12 +33,27 @@ pub(super) struct Settings {
     /// Override an option, such as amqp.listen=0.0.0.0:5672; repeatable.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     set: Vec<(String, String)>,
+    /// Read RabbitMQ's configuration (/etc/rabbitmq and the RABBITMQ_* variables) first, and use its defaults.
+    #[arg(long)]
+    rabbitmq: bool,
 }
 
 impl Settings {
     pub(super) fn load(&self) -> Result<Config, CliError> {
-        Ok(load(self.config.as_deref(), std::env::vars(), &self.set)?)
+        if self.rabbitmq {
+            return self.load_rabbitmq(&Environment::read(variables())?).map(rabbitmq_server::report);
+        }
+        Ok(load(self.config.as_deref(), variables(), &self.set)?)
     }
+
+    pub(super) fn load_rabbitmq(&self, environment: &Environment) -> Result<Loaded, CliError> {
+        Ok(rabbitmq::load(environment, self.config.as_deref(), &self.set)?)
+    }
+}
+
+/// The process's environment, without the variables that are not Unicode.
+pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// Parses `section.option=value`.
@@ -49,8 +66,20 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), ValueError> 
 
 /// Runs until SIGTERM or SIGINT and a clean stop, or until the node cannot go on.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    if args.settings.rabbitmq {
+        return rabbitmq_server::run(&args.settings, false);
+    }
     let config = args.settings.load()?;
-    let log = telemetry::init(&config.log).map_err(|error| CliError::Node(format!("cannot start logging: {error}")))?;
+    let log = start_logging(&config)?;
+    serve(config, log, Box::new(|| {}))
+}
+
+pub(super) fn start_logging(config: &Config) -> Result<LogLines, CliError> {
+    telemetry::init(&config.log).map_err(|error| CliError::Node(format!("cannot start logging: {error}")))
+}
+
+/// Runs a node, and calls `on_serving` when clients can log in.
+pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>) -> Result<ExitCode, CliError> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if config.node.threads > 0 {
         runtime.worker_threads(config.node.threads);
@@ -60,7 +89,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let pid_file = config.node.pid_file.clone().map(PidFile::write).transpose()?;
     let ended = runtime.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;
-        match warren_node::run(config, log, Box::pin(stop)).await {
+        match warren_node::run(config, log, on_serving, Box::pin(stop)).await {
             Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
                 tokio::time::sleep(BREATH).await;

@@ -73,7 +73,8 @@ fn permissions(data: &Path, folder: &Path) -> Finding {
 }
 
 fn space(config: &Config, folder: &Path) -> Finding {
-    let (free, limit) = (warren_node::free(folder).unwrap_or(u64::MAX), config.alarms.disk_free_limit.get());
+    let (free, limit) =
+        (warren_node::free(folder).unwrap_or(u64::MAX), config.alarms.min_disk_free(warren_node::memory("self")));
     let says = format!("{} free; publishers are blocked below {}", bytes(free), bytes(limit));
     let advice = "free up disk space, or lower alarms.disk-free-limit";
     match free {

@@ -20,15 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const APART: u64 = 1_000;
 
 pub(super) fn look(config: &Config) -> Vec<Finding> {
-    let trust = match &config.cluster.secret_file {
-        None => Trust::everybody(),
-        Some(file) => match Trust::read(file, config.cluster.admit_without_secret) {
-            Ok(trust) => trust,
-            Err(error) => {
-                let advice = "generate a secret with `warren secret`; all nodes need the same file";
-                return vec![Finding::problem(PEERS, format!("cluster.secret-file: {error}"), advice)];
-            }
-        },
+    let trust = match warren_node::trust(config) {
+        Ok(trust) => trust,
+        Err(error) => {
+            let advice = "generate a secret with `warren secret`; all nodes need the same file";
+            return vec![Finding::problem(PEERS, format!("cluster.secret-file: {error}"), advice)];
+        }
     };
     let mut findings = Vec::new();
     let own = resolve("membership", &config.membership.advertised()).unwrap_or_default();

@@ -20,14 +20,17 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The addresses, with the options that set them and whether they are for UDP, too.
 fn listeners(config: &Config) -> Vec<(&'static str, SocketAddr, bool)> {
     let always = [
-        ("amqp.listen", Some(config.amqp.listen), false),
+        ("amqp.listen", config.amqp.plaintext.then_some(config.amqp.listen), false),
         ("tls.listen", config.tls.listen, false),
         ("http.listen", Some(config.http.listen), false),
         ("http.metrics-listen", config.http.metrics_listen, false),
         ("peer.listen", Some(config.peer.listen), false),
         ("membership.listen", Some(config.membership.listen), true),
     ];
-    always.into_iter().filter_map(|(option, address, udp)| Some((option, address?, udp))).collect()
+    let [plain, secured] = config.amqp_addresses().map(|addresses| addresses.into_iter().skip(1));
+    let further =
+        plain.map(|it| ("amqp.also-listen", it, false)).chain(secured.map(|it| ("tls.also-listen", it, false)));
+    always.into_iter().filter_map(|(option, address, udp)| Some((option, address?, udp))).chain(further).collect()
 }
 
 /// Also returns the node's process, if it runs and can be seen.

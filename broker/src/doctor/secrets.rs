@@ -26,6 +26,10 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
 fn secret(config: &Config) -> Option<Finding> {
     let Some(file) = &config.cluster.secret_file else {
         return Some(match config.is_reachable() {
+            _ if config.cluster.secret.as_ref().is_some_and(|secret| !secret.is_strong()) => {
+                Finding::warning(SECRET, "cluster.secret is easy to guess", "generate one with `warren secret`")
+            }
+            _ if config.cluster.secret.is_some() => Finding::ok(SECRET, "cluster.secret is set"),
             false => Finding::ok(SECRET, "not needed: the inter-node ports are only reachable from this machine"),
             true => {
                 let says = "not set: anyone who can reach peer.listen and membership.listen can join the cluster";

@@ -69,7 +69,10 @@ impl std::fmt::Debug for Keys {
 
 impl Keys {
     fn read(file: &Path) -> io::Result<Self> {
-        let secrets = secret::read(file)?;
+        Self::new(secret::read(file)?)
+    }
+
+    fn new(secrets: Vec<Secret>) -> io::Result<Self> {
         let (server, client) = authority::configs(&secrets).map_err(io::Error::other)?;
         Ok(Self { secrets, server: Arc::new(server), client: Arc::new(client) })
     }
@@ -97,10 +100,19 @@ impl Trust {
         })
     }
 
+    /// Like [`Self::read`], with a fixed secret whose strength the caller has checked.
+    ///
+    /// # Errors
+    /// If no keys can be derived from it.
+    pub fn of_secret(secret: &str, admits_all: bool) -> io::Result<Self> {
+        let keys = Arc::new(ArcSwapOption::from_pointee(Keys::new(vec![Secret::new(secret)])?));
+        Ok(Self { file: None, admits_all, keys, failures: Arc::default() })
+    }
+
     /// Whether a peer without the secret could join the cluster.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.admits_all || self.file.is_none()
+        self.admits_all || self.keys.load().is_none()
     }
 
     /// Reloads the file whenever it changes, so that secrets can be rotated without a restart. An invalid

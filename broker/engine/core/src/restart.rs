@@ -8,8 +8,10 @@ use std::process::Command;
 /// had been killed and started again. Returns only if that fails, with the reason.
 #[must_use]
 pub fn in_place() -> io::Error {
+    let mut arguments = std::env::args_os();
     match std::env::current_exe() {
-        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        // The name selects the command, as with `rabbitmq-server`.
+        Ok(program) => Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec(),
         Err(error) => error,
     }
 }

@@ -88,7 +88,7 @@ pub(super) async fn negotiate(
         other => return Err(unexpected(&other, "starting")),
     };
     let capabilities = Capabilities::of(&start_ok.client_properties);
-    let login = authenticate(handshake, &start_ok, capabilities).await?;
+    let login = authenticate(server, handshake, &start_ok, capabilities).await?;
     let properties = start_ok.client_properties;
     if let Some(peer) = handshake.peer() {
         server.early_links.record(&properties, peer.address.ip());
@@ -176,19 +176,24 @@ fn start(server: &AmqpServer, handshake: &Handshake) -> (connection::Start, bool
         version_major: 0,
         version_minor: 9,
         server_properties: server_properties::build(&server.settings, cluster, drained, resumes, is_early_link),
-        mechanisms: sasl::mechanisms(certificate_user(handshake)),
+        mechanisms: match handshake.peer() {
+            Some(_) => sasl::mechanisms(&server.settings, certificate_user(handshake)),
+            // The node's own links send PLAIN, and their credentials are ignored.
+            None => Bytes::from_static(b"PLAIN"),
+        },
         locales: Bytes::from_static(b"en_US"),
     };
     (start, drained)
 }
 
 async fn authenticate(
+    server: &AmqpServer,
     handshake: &Handshake,
     start_ok: &connection::StartOk,
     capabilities: Capabilities,
 ) -> Result<Login, Failure> {
     let mechanism = start_ok.mechanism.as_str();
-    let credentials = sasl::credentials(mechanism, &start_ok.response, certificate_user(handshake));
+    let credentials = sasl::credentials(&server.settings, mechanism, &start_ok.response, certificate_user(handshake));
     if let (Err(error @ SaslError::UnknownMechanism(_)), Some(_)) = (&credentials, handshake.peer()) {
         return Err(Fault::command_invalid(error).in_method(connection::StartOk::ID).into());
     }

@@ -23,6 +23,7 @@ use warren_clients::handshake::Handshake;
 use warren_clients::listener::{ConnectionFuture, Handler};
 use warren_clients::net::Socket;
 use warren_clients::report::{Protocol, Tuning};
+use warren_config::Secret;
 
 use server_properties::EarlyLinks;
 use session::Session;
@@ -38,6 +39,10 @@ pub struct Settings {
     pub version: String,
     /// The limits and the heartbeat that are proposed in `connection.tune`.
     pub tuning: Tuning,
+    /// The names of the SASL mechanisms to offer, in order of preference.
+    pub mechanisms: Vec<&'static str>,
+    /// The user and password that ANONYMOUS stands for.
+    pub anonymous: (String, Secret),
 }
 
 impl Default for Settings {
@@ -46,6 +51,8 @@ impl Default for Settings {
             product: "RabbitMQ".to_owned(),
             version: "3.13.7".to_owned(),
             tuning: Tuning { channel_max: 2047, frame_max: 131_072, heartbeat: 60 },
+            mechanisms: vec!["EXTERNAL", "PLAIN", "AMQPLAIN"],
+            anonymous: ("guest".to_owned(), "guest".into()),
         }
     }
 }

@@ -1,0 +1,76 @@
+//! The options that all nodes of a cluster share.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Period, Secret};
+
+/// `[cluster]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ClusterConfig {
+    /// The cluster's name; nodes of other clusters are refused.
+    pub name: String,
+    /// The name that the API and the page show, which is stored at every start; absent = the stored one, or `name`.
+    pub display_name: Option<String>,
+    /// Membership addresses (`host:port`) of some nodes; the first one forms a new
+    /// cluster. Empty = a cluster of this node alone.
+    pub seeds: Vec<String>,
+    /// How many nodes a new cluster waits for before it forms; absent = as many
+    /// as there are seeds.
+    pub expected_size: Option<usize>,
+    /// The definitions to import: a file as RabbitMQ exports it, or a directory of such files.
+    pub definitions: Option<PathBuf>,
+    /// When they are imported.
+    pub import_definitions: ImportDefinitions,
+    /// The file with the secret by which the cluster's nodes know each other; absent = they
+    /// believe everybody.
+    pub secret_file: Option<PathBuf>,
+    /// The secret itself, if there is no file.
+    pub secret: Option<Secret>,
+    /// Whether `secret` may be short enough to guess.
+    pub allow_weak_secret: bool,
+    /// Whether nodes without the secret are admitted, too: while a running cluster gets one.
+    pub admit_without_secret: bool,
+    /// How long a node may serve consumers without the catalog's renewal (§6.7).
+    pub lease: Period,
+}
+
+/// When a node imports [`ClusterConfig::definitions`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ImportDefinitions {
+    /// While the cluster has no user. If the definitions have none either, the default user is created.
+    FirstStart,
+    /// At every start, as in RabbitMQ. The default user is never created.
+    EveryStart,
+    /// Like `EveryStart`, unless the cluster has already imported the same files.
+    WhenChanged,
+}
+
+impl Default for ClusterConfig {
+    fn default() -> Self {
+        Self {
+            name: "warren".to_owned(),
+            display_name: None,
+            seeds: Vec::new(),
+            expected_size: None,
+            definitions: None,
+            import_definitions: ImportDefinitions::FirstStart,
+            secret_file: None,
+            secret: None,
+            allow_weak_secret: false,
+            admit_without_secret: false,
+            lease: Period::millis(600),
+        }
+    }
+}
+
+impl ClusterConfig {
+    /// How many nodes a new cluster consists of when it forms.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.expected_size.unwrap_or(self.seeds.len()).max(1)
+    }
+}

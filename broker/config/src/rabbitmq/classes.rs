@@ -1,0 +1,191 @@
+//! Decides what happens to the keys and variables that no mapper has taken.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::schema;
+use super::translation::{Entry, Translation, is_under};
+
+/// What happens to a key that has no native option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// It tunes something that Warren does not have. One log line lists all such keys.
+    Ignored,
+    /// It configures the named protocol, which Warren lacks. Any key below the prefix is accepted with a warning.
+    Protocol(&'static str),
+    /// It would have a visible effect, but none on security or durability. The node warns with this text.
+    Warned(&'static str),
+    /// It affects security or durability. The node does not start, unless the key has one of the listed values,
+    /// which describe what Warren does anyway.
+    Refused(&'static [&'static str], &'static str),
+}
+
+use Class::{Ignored, Protocol, Refused, Warned};
+
+/// Classes, and their key prefixes separated by spaces. The longest matching prefix applies.
+const CLASSES: &[(Class, &str)] = &[
+    (
+        Ignored,
+        "aws background_gc_enabled background_gc_target_interval classic_queue cluster_formation \
+         cluster_keepalive_interval cluster_partition_handling collect_statistics collect_statistics_interval \
+         credentials_obfuscation default_worker_pool_size definitions.hashing definitions.tls delegate_count \
+         deprecated_features distribution erlang federation hipe_compile initial_frame_max log log_levels \
+         management.db_cache_multiplier management.delegate_count management.disable_stats \
+         management.enable_queue_totals management.listener.server management.rates_mode \
+         management.require_auth_for_api_reference management.sample_retention_policies management.tcp \
+         management_agent memory_monitor_interval message_store_shutdown_timeout metadata_store \
+         mirroring_sync_batch_size mirroring_sync_max_throughput mnesia_table_loading_retry_limit \
+         mnesia_table_loading_retry_timeout motd_file net_ticktime num_acceptors product prometheus.tcp \
+         queue_index_embed_msgs_below queue_leader_locator queue_master_locator quorum_queue raft \
+         ranch_connection_max reverse_dns_lookups shovel socket_writer sysmon_handler tcp_listen_options \
+         vhost_restart_strategy vm_memory_calculation_strategy vm_memory_high_watermark_paging_ratio",
+    ),
+    (Protocol("MQTT"), "mqtt web_mqtt"),
+    (Protocol("STOMP"), "stomp web_stomp"),
+    (Protocol("AMQP 1.0"), "amqp1_0 link_max_per_session session_max_per_connection event_exchange.protocol"),
+    (Protocol("the stream protocol"), "stream"),
+    (
+        Warned("this limit is not enforced; see `warren vhost limit` and `warren user limit`"),
+        "channel_max_per_node cluster_exchange_limit cluster_queue_limit consumer_max_per_channel default_limits \
+         runtime_parameters vhost_max management.http.max_body_size",
+    ),
+    (Warned("all queue and exchange types are always available"), "queue_types exchange_types"),
+    (Warned("tags of nodes and clusters are not stored"), "cluster_tags node_tags"),
+    (Warned("messages are not intercepted"), "message_interceptors"),
+    (Warned("events are published in the virtual host /"), "event_exchange.vhost"),
+    (Warned("trace files are not written; the firehose works"), "tracing"),
+    (Warned("new passwords are hashed with Argon2; imported hashes keep their algorithm"), "password_hashing_module"),
+    (
+        Warned("redeclaring a queue with another type fails"),
+        "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
+    ),
+    (Warned("shovels declare their queues unless their own definition forbids it"), "shovel.topology"),
+    (Warned("nodes are never removed automatically; see `warren node delete`"), "cluster_formation.node_cleanup"),
+    (Warned("the log is rotated by size only; set log.file.rotation.size"), "log.file.rotation.date"),
+    (
+        Warned("all categories are logged to the same outputs"),
+        "log.channel.file log.connection.file log.federation.file log.mirroring.file log.queue.file log.ra.file \
+         log.upgrade.file",
+    ),
+    (Warned("there is no access log; changes are in the audit log"), "management.http_log_dir"),
+    (
+        Warned("the API, the page and the metrics are served at their default paths"),
+        "management.path_prefix prometheus.path",
+    ),
+    (
+        Warned("the HTTP API sends its own security headers and allows no cross-origin requests"),
+        "management.cors management.csp management.headers management.hsts",
+    ),
+    (Warned("the management page has its own session handling"), "management.login_session_timeout"),
+    (
+        Warned("the management page has no single sign-on"),
+        "management.enable_uaa management.uaa_client_id management.uaa_location management.oauth_*",
+    ),
+    (Warned("metrics include all queues"), "prometheus.filter_aggregated_queue_metrics_pattern"),
+    (
+        Refused(&[], "this authentication setting is not supported"),
+        "auth_* http_dispatch anonymous_login_* loopback_users default_permissions default_user_tags",
+    ),
+    (
+        Refused(&[], "this TLS setting is not supported"),
+        "ssl_* trust_store management.ssl management.listener.ssl_opts prometheus.ssl",
+    ),
+    (Refused(&["false"], "this TLS setting is not supported"), "management.listener.ssl"),
+    (
+        Refused(&["rabbit_credential_validator_accept_everything"], "Warren cannot enforce password rules"),
+        "credential_validator",
+    ),
+    (
+        Refused(&["false"], "Warren cannot enforce this restriction"),
+        "management.disable_basic_auth management.restrictions prevent_startup_if_node_was_reset",
+    ),
+    (
+        Refused(&["false"], "the metrics port has no login; scrape the management port, which requires one"),
+        "prometheus.authentication",
+    ),
+    (Refused(&[], "not supported; create the users with definitions"), "default_users"),
+    (Refused(&[], "not supported; create the operator policies with definitions"), "default_policies"),
+    (Refused(&[], "not supported; download the file and set definitions.local.path"), "definitions.https"),
+    (Refused(&[""], "static shovels are not supported; declare them as parameters in definitions"), "shovel.shovels"),
+    (
+        Refused(&[], "Warren keeps all data in one directory; set RABBITMQ_MNESIA_DIR"),
+        "raft.data_dir raft.wal_data_dir erlang.mnesia.dir",
+    ),
+    (
+        Refused(&["1", "2", "3"], "durable queues have three replicas by default; set more with a policy"),
+        "quorum_queue.initial_cluster_size",
+    ),
+];
+
+/// Classes of variables, by their names without `RABBITMQ_`. Other variables are not mentioned, because applications
+/// and Kubernetes define many with that prefix.
+const VARIABLES: &[(Class, &str)] = &[
+    (
+        Ignored,
+        "CTL_* DIST_PORT DISTRIBUTION_BUFFER_SIZE FEATURE_FLAGS* IO_THREAD_POOL_SIZE LOG MAX_NUMBER_OF_* MOTD_FILE \
+         PLUGINS_* PRODUCT_* SCHEDULER_BIND_TYPE",
+    ),
+    (
+        Warned(
+            "RabbitMQ does not read this variable; the default user is set by RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS",
+        ),
+        "USERNAME PASSWORD DEFAULT_USERNAME DEFAULT_PASSWORD",
+    ),
+    (Refused(&[], "Warren keeps all data in one directory; set RABBITMQ_MNESIA_DIR"), "QUORUM_DIR STREAM_DIR"),
+    (
+        Refused(&[], "RabbitMQ's image no longer accepts this variable either; use the key in rabbitmq.conf"),
+        "SSL_CACERTFILE SSL_CERTFILE SSL_DEPTH SSL_FAIL_IF_NO_PEER_CERT SSL_KEYFILE SSL_VERIFY MANAGEMENT_SSL_* \
+         VM_MEMORY_HIGH_WATERMARK",
+    ),
+];
+
+/// The class of a key of rabbitmq.conf.
+pub(super) fn of_key(key: &str) -> Option<Class> {
+    find(CLASSES, key)
+}
+
+fn find(table: &[(Class, &str)], key: &str) -> Option<Class> {
+    let matches = |prefix: &str| prefix.strip_suffix('*').map_or(is_under(key, prefix), |start| key.starts_with(start));
+    let all = table.iter().flat_map(|(class, prefixes)| prefixes.split_whitespace().map(|prefix| (*class, prefix)));
+    all.filter(|(_, prefix)| matches(prefix)).max_by_key(|(_, prefix)| prefix.len()).map(|(class, _)| class)
+}
+
+pub(super) fn translate(t: &mut Translation<'_>) {
+    let mut classified: Vec<(Entry, Class)> = Vec::new();
+    for entry in std::mem::take(&mut t.entries).into_values() {
+        match of_key(&entry.key) {
+            Some(class @ Protocol(_)) => classified.push((entry, class)),
+            // Erlang terms have no schema: RabbitMQ accepts any key there.
+            class if entry.term.is_some() => {
+                classified.push((entry, class.unwrap_or(Warned("Warren does not know this setting"))));
+            }
+            Some(class) if schema::is_known(&entry.key) => classified.push((entry, class)),
+            _ => match schema::suggestion(&entry.key) {
+                Some(key) => t.refuse(&entry, format!("unknown key, did you mean {key}?")),
+                None => t.refuse(&entry, "unknown key"),
+            },
+        }
+    }
+    for name in t.environment.names().collect::<BTreeSet<_>>() {
+        classified.extend(t.environment.entry(name).zip(find(VARIABLES, name)));
+    }
+    // One warning covers all keys with the same text.
+    let mut warnings: BTreeMap<String, Entry> = BTreeMap::new();
+    for (entry, class) in classified {
+        let text = match class {
+            Refused(harmless, reason) if !harmless.contains(&entry.value.as_str()) => {
+                t.refuse(&entry, reason);
+                continue;
+            }
+            Ignored | Refused(..) => {
+                t.ignore(&entry);
+                continue;
+            }
+            Protocol(name) => format!("no effect: Warren does not support {name}"),
+            Warned(text) => format!("no effect: {text}"),
+        };
+        warnings.entry(text).and_modify(|first| first.key += &format!(", {}", entry.key)).or_insert(entry);
+    }
+    for (text, entry) in warnings {
+        t.warn(&entry, text);
+    }
+}

@@ -1,0 +1,177 @@
+//! Maps peer discovery to seeds, and the Erlang cookie to the cluster secret.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use super::translation::{Entry, Translation};
+use super::{Note, listeners};
+use crate::error::Origin;
+use crate::{MembershipConfig, PeerConfig, Place, Secret};
+
+const BACKEND: &str = "cluster_formation.peer_discovery_backend";
+const CLASSIC_NODES: &str = "cluster_formation.classic_config.nodes";
+
+/// The nodes that a discovery backend names.
+struct Peers {
+    /// Membership addresses, in the same order on every node.
+    seeds: Vec<String>,
+    /// The number of nodes in the cluster, as far as it is known.
+    count: usize,
+    /// The name under which the peers reach this node.
+    host: String,
+    /// The distance of this node's ports from the default ones.
+    offset: u16,
+}
+
+/// Whether the node is meant to have peers.
+pub(super) fn is_configured(t: &Translation<'_>) -> bool {
+    let is_classic = t.entries.get(BACKEND).is_none_or(|backend| backend.value.contains("classic"));
+    !is_classic || t.has(CLASSIC_NODES) || t.is_overridden("cluster.seeds")
+}
+
+pub(super) fn translate(t: &mut Translation<'_>) {
+    let is_clustered = is_configured(t);
+    let name = t.take("cluster_name");
+    if let Some(name) = &name {
+        t.set("cluster.display-name", &name.value, name);
+    }
+    let interface = t.take("distribution.listener.interface").and_then(|entry| listeners::ip_address(t, &entry));
+    let (backend, cookie) = (t.take(BACKEND), t.take("-setcookie"));
+    let hint = t.take("cluster_formation.target_cluster_size_hint").and_then(|entry| t.number::<u8>(&entry));
+    if !is_clustered {
+        // Nodes with different values of `cluster.name` never meet, so only a single node can use its own name.
+        let name = name.map(|name| name.value).or_else(|| t.get("node.name"));
+        t.set_default("cluster.name", name);
+        // Any free port will do, so that several nodes can run on one machine.
+        for option in ["peer.listen", "membership.listen"] {
+            t.set_default(option, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        }
+        return;
+    }
+    let backend = backend.unwrap_or_else(|| Entry::new(BACKEND, "classic_config", Origin::Default));
+    let cause = t.entries.iter().find(|(key, _)| key.starts_with(CLASSIC_NODES)).map(|(_, entry)| entry.clone());
+    let cause = cause.filter(|_| backend.origin == Origin::Default).unwrap_or_else(|| backend.clone());
+    let Some(peers) = discover(t, &backend, hint.map_or(1, usize::from)) else { return };
+    if !t.is_overridden("cluster.seeds") {
+        t.set("cluster.seeds", &peers.seeds, &cause);
+        // Two majorities always share a node, so two clusters cannot form.
+        t.set("cluster.expected-size", peers.count / 2 + 1, &cause);
+    }
+    let ip = interface.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    for (section, port) in [("peer", PeerConfig::default().listen.port()), ("membership", membership_port(0))] {
+        t.set_default(&format!("{section}.listen"), SocketAddr::new(ip, port + peers.offset));
+    }
+    for section in ["peer", "membership", "http"] {
+        let listen = t.get::<SocketAddr>(&format!("{section}.listen"));
+        if let Some(listen) = listen.filter(|listen| listen.ip().is_unspecified()) {
+            t.set(&format!("{section}.advertise"), format!("{}:{}", peers.host, listen.port()), &cause);
+        }
+    }
+    secret(t, cookie, &cause);
+}
+
+fn membership_port(offset: u16) -> u16 {
+    MembershipConfig::default().listen.port() + offset
+}
+
+fn discover(t: &mut Translation<'_>, backend: &Entry, hint: usize) -> Option<Peers> {
+    let own = t.environment.node_name();
+    let host = own.split_once('@').map_or("", |(_, host)| host).to_owned();
+    let peers = |seeds, host| Some(Peers { seeds, count: hint, host, offset: 0 });
+    let seed = |host: &str| format!("{host}:{}", membership_port(0));
+    match backend.value.trim_start_matches("rabbit_peer_discovery_") {
+        "classic" | "classic_config" | "config" => Some(classic(t, &own)),
+        _ if t.is_overridden("cluster.seeds") => peers(Vec::new(), host),
+        "dns" => match t.take("cluster_formation.dns.hostname") {
+            Some(name) => peers(vec![seed(&name.value)], host),
+            None => {
+                t.refuse(backend, "expected cluster_formation.dns.hostname as well");
+                None
+            }
+        },
+        "k8s" | "kubernetes" => {
+            let pods = stateful_set(t, &host, hint);
+            if pods.is_none() {
+                let reason =
+                    format!("expected the node name of a StatefulSet's pod, such as rabbit@NAME-0.SERVICE, not {own}");
+                t.refuse(backend, reason);
+            }
+            peers(pods?.iter().map(|pod| seed(pod)).collect(), host)
+        }
+        _ => {
+            t.refuse(backend, "not supported; use classic_config, dns or k8s, or set WARREN_CLUSTER__SEEDS");
+            None
+        }
+    }
+}
+
+/// Warren has no port mapper. Nodes that share a host use consecutive ports, in the order of their names.
+fn classic(t: &mut Translation<'_>, own: &str) -> Peers {
+    let mut nodes = BTreeSet::new();
+    for (_, entry) in t.take_all(CLASSIC_NODES) {
+        let parts = entry.value.split_once('@').filter(|(name, host)| !name.is_empty() && !host.is_empty());
+        let parts = parts.filter(|_| entry.value.chars().all(|c| c.is_ascii_alphanumeric() || "@-_.".contains(c)));
+        let parts = t.expect(&entry, parts, "a node name such as rabbit@host");
+        nodes.extend(parts.map(|(name, host)| (host.to_owned(), name.to_owned())));
+    }
+    let (name, host) = own.split_once('@').unwrap_or_default();
+    let is_short_form = |long: &str| long.strip_prefix(host).is_some_and(|domain| domain.starts_with('.'));
+    let exact = (host.to_owned(), name.to_owned());
+    let listed = nodes.get(&exact).or_else(|| nodes.iter().find(|node| node.1 == name && is_short_form(&node.0)));
+    let own = listed.cloned().unwrap_or(exact);
+    nodes.insert(own.clone());
+    let offset = |node: &(String, String)| {
+        // The distance between the default peer and membership ports limits the nodes per host.
+        nodes.iter().filter(|other| other.0 == node.0 && other.1 < node.1).take(99).count() as u16
+    };
+    let seeds = nodes.iter().map(|node| format!("{}:{}", node.0, membership_port(offset(node)))).collect();
+    Peers { seeds, count: nodes.len(), offset: offset(&own), host: own.0 }
+}
+
+/// The host names of the first `count` pods of this node's StatefulSet. Like RabbitMQ 4.1, Warren derives them from
+/// the node's name instead of asking the Kubernetes API.
+fn stateful_set(t: &mut Translation<'_>, host: &str, count: usize) -> Option<Vec<String>> {
+    let first = t.take("cluster_formation.k8s.ordinal_start").and_then(|entry| t.number::<u16>(&entry)).unwrap_or(0);
+    let suffix = t.take("cluster_formation.k8s.hostname_suffix");
+    if let Some(seed) = t.take("cluster_formation.k8s.seed_node") {
+        return Some(vec![seed.value.rsplit('@').next()?.to_owned()]);
+    }
+    let (pod, domain) = host.split_at(host.find('.').unwrap_or(host.len()));
+    let domain = suffix.as_ref().filter(|_| domain.is_empty()).map_or(domain, |suffix| &suffix.value);
+    let (set, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u16>().is_ok())?;
+    Some((usize::from(first)..).take(count.max(1)).map(|ordinal| format!("{set}-{ordinal}{domain}")).collect())
+}
+
+/// Uses the cookie as the secret, unless Warren's own sources provide one.
+fn secret(t: &mut Translation<'_>, argument: Option<Entry>, cause: &Entry) {
+    if t.is_overridden("cluster.secret-file") || t.is_overridden("cluster.secret") {
+        return;
+    }
+    const FIX: &str = "Give all nodes the same output of `warren secret` as RABBITMQ_ERLANG_COOKIE, or in a file \
+                       that WARREN_CLUSTER__SECRET_FILE names";
+    let home = t.environment.raw("HOME").map_or_else(|| t.environment.system_path("var/lib/rabbitmq"), PathBuf::from);
+    let file = home.join(".erlang.cookie");
+    let cookie = match t.environment.entry("ERLANG_COOKIE").or(argument) {
+        Some(cookie) => cookie,
+        None => match Secret::read(&file) {
+            Ok(text) => {
+                Entry::new("Erlang cookie", text.expose().trim(), Origin::File(Place { file, line: 1, column: 1 }))
+            }
+            Err(error) => return t.refuse(cause, format!("a cluster needs a shared secret ({error}). {FIX}")),
+        },
+    };
+    let secret = Secret::from(cookie.value.as_str());
+    if secret.is_strong() {
+        t.notes.push(Note::Info(format!("using the Erlang cookie ({}) as the cluster secret", cookie.origin)));
+    } else if t.get("cluster.allow-weak-secret") == Some(true) {
+        t.warn(&cookie, "using a weak cookie as the cluster secret; anyone who guesses it can join the cluster");
+    } else {
+        let reason = format!(
+            "the cookie is too weak to protect a cluster, which needs at least 32 random characters. {FIX}. To accept \
+             the risk on a private network, set WARREN_CLUSTER__ALLOW_WEAK_SECRET=true"
+        );
+        return t.refuse(&cookie, reason);
+    }
+    t.set("cluster.secret", secret, &cookie);
+}

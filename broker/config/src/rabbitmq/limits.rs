@@ -1,0 +1,121 @@
+//! Maps protocol limits, timeouts and resource alarms.
+
+use super::translation::{Entry, Translation};
+use crate::{Period, Share, Size};
+
+pub(super) fn translate(t: &mut Translation<'_>) {
+    connections(t);
+    memory(t);
+    disk(t);
+}
+
+fn connections(t: &mut Translation<'_>) {
+    if let Some(entry) = t.take("heartbeat")
+        && let Some(seconds) = t.number(&entry)
+    {
+        t.set("amqp.heartbeat", Period::secs(seconds), &entry);
+    }
+    // For the next two keys, 0 means no limit.
+    if let Some(entry) = t.take("channel_max")
+        && let Some(channels) = t.number::<u16>(&entry)
+    {
+        t.set("amqp.channel-max", if channels == 0 { u16::MAX } else { channels }, &entry);
+    }
+    if let Some(entry) = t.take("frame_max")
+        && let Some(bytes) = t.expect(&entry, byte_size(&entry.value), "a size such as 131072 or 128KB")
+    {
+        t.set("amqp.frame-max", if bytes == 0 { Size::mib(128) } else { Size::bytes(bytes) }, &entry);
+    }
+    if let Some(entry) = t.take("max_message_size")
+        && let Some(bytes) = t.number(&entry)
+    {
+        t.set("amqp.max-message-size", Size::bytes(bytes), &entry);
+    }
+    if let Some(entry) = t.take("connection_max")
+        && let Some(connections) = limit(t, &entry, u32::MAX.into())
+    {
+        t.set("amqp.max-connections", connections, &entry);
+    }
+    const DAY: u64 = 86_400_000;
+    for (key, option, unlimited) in
+        [("handshake_timeout", "amqp.handshake-timeout", DAY), ("consumer_timeout", "amqp.consumer-timeout", 0)]
+    {
+        if let Some(entry) = t.take(key)
+            && let Some(millis) = limit(t, &entry, unlimited)
+        {
+            // Some files use a huge number for "never". A century is as good, and is safe to add to a clock.
+            t.set(option, Period::millis(millis.min(36_500 * DAY)), &entry);
+        }
+    }
+}
+
+/// A number, or `unlimited` for the atoms that turn a limit off.
+fn limit(t: &mut Translation<'_>, entry: &Entry, unlimited: u64) -> Option<u64> {
+    if ["infinity", "undefined", "false"].contains(&entry.value.as_str()) { Some(unlimited) } else { t.number(entry) }
+}
+
+fn memory(t: &mut Translation<'_>) {
+    const OPTION: &str = "alarms.memory-high-watermark";
+    let total = t.take("total_memory_available_override_value");
+    let total = total.and_then(|entry| information(t, &entry).map(|bytes| (bytes, entry)));
+    let relative = t.take("vm_memory_high_watermark.relative");
+    let relative = relative.and_then(|entry| fraction(t, &entry, 1.0).map(|part| (part, entry)));
+    if let Some(entry) = t.take("vm_memory_high_watermark.absolute") {
+        if let Some(bytes) = information(t, &entry) {
+            t.set(OPTION, Size::bytes(bytes), &entry);
+        }
+    } else if let Some((total, entry)) = total {
+        let bytes = relative.map_or_else(
+            || crate::AlarmConfig::default().memory_high_watermark.of(total),
+            |(part, _)| (total as f64 * part) as u64,
+        );
+        t.set(OPTION, Size::bytes(bytes), &entry);
+    } else if let Some((part, entry)) = relative {
+        // 0 blocks all publishers.
+        let percent = Share::Percent(((part * 100.0).round() as u8).max(1));
+        t.set(OPTION, if part == 0.0 { Share::Size(Size::bytes(0)) } else { percent }, &entry);
+    }
+}
+
+fn disk(t: &mut Translation<'_>) {
+    let relative = t.take("disk_free_limit.relative");
+    if let Some(entry) = t.take("disk_free_limit.absolute") {
+        if let Some(bytes) = information(t, &entry) {
+            t.set("alarms.disk-free-limit", Size::bytes(bytes), &entry);
+        }
+    } else if let Some(entry) = relative
+        && let Some(factor) = fraction(t, &entry, 1000.0)
+    {
+        t.set("alarms.disk-free-limit-relative", factor, &entry);
+    }
+}
+
+fn fraction(t: &mut Translation<'_>, entry: &Entry, max: f64) -> Option<f64> {
+    let parsed = entry.value.parse().ok().filter(|number| (0.0..=max).contains(number));
+    t.expect(entry, parsed, &format!("a number from 0.0 to {max:.1}"))
+}
+
+fn split_unit(text: &str) -> Option<(u64, String)> {
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    Some((digits.parse().ok()?, unit.to_ascii_lowercase()))
+}
+
+/// The sizes of `frame_max`, where KB, MB and GB are powers of 1024.
+fn byte_size(text: &str) -> Option<u64> {
+    let (number, unit) = split_unit(text)?;
+    number.checked_mul(1 << (10 * ["", "kb", "mb", "gb"].iter().position(|known| *known == unit)?))
+}
+
+/// The sizes of memory and disk limits, where GB and G are powers of 1000, and GiB and Gi powers of 1024.
+fn information(t: &mut Translation<'_>, entry: &Entry) -> Option<u64> {
+    let bytes = split_unit(&entry.value).and_then(|(number, unit)| {
+        let Some((prefix, rest)) = unit.split_at_checked(1) else { return Some(number) };
+        let base: u64 = match rest {
+            "" | "b" => 1000,
+            "i" | "ib" => 1024,
+            _ => return None,
+        };
+        number.checked_mul(base.pow(1 + "kmgtp".find(prefix)? as u32))
+    });
+    t.expect(entry, bytes, "a whole number of bytes with an optional unit, such as 500MB or 2GiB")
+}

@@ -1,0 +1,105 @@
+//! Maps the addresses of the AMQP, management and Prometheus listeners.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use super::translation::{Entry, Translation};
+
+const ANY_IPV4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+
+pub(super) fn translate(t: &mut Translation<'_>) {
+    let any = all_interfaces();
+    let (ip, port) = (t.environment.entry("NODE_IP_ADDRESS"), t.environment.entry("NODE_PORT"));
+    let ip = ip.filter(|ip| ip.value != "auto").and_then(|ip| ip_address(t, &ip)).unwrap_or(any);
+    let port = port.and_then(|port| t.number(&port)).unwrap_or(5672);
+    // As in RabbitMQ, listeners in a file replace the one of the variables.
+    t.set_default("amqp.listen", SocketAddr::new(ip, port));
+    if let Some(none) = amqp(t, "listeners.tcp", "amqp", any) {
+        t.set("amqp.plaintext", false, &none);
+    }
+    amqp(t, "listeners.ssl", "tls", any);
+    if let Some(entry) = t.take("proxy_protocol")
+        && let Some(is_on) = t.boolean(&entry)
+    {
+        t.set("amqp.proxy-protocol", is_on, &entry);
+    }
+    http(t);
+}
+
+/// IPv6 and IPv4 if the machine has IPv6, as in RabbitMQ.
+fn all_interfaces() -> IpAddr {
+    let is_v6_only = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|value| value.trim() == "1");
+    if !is_v6_only && UdpSocket::bind((ANY_IPV6, 0)).is_ok() { ANY_IPV6 } else { ANY_IPV4 }
+}
+
+/// Sets `listen` and `also-listen` of a section. Returns the setting that turns the listeners off, if any.
+fn amqp(t: &mut Translation<'_>, key: &str, section: &str, any: IpAddr) -> Option<Entry> {
+    let listed = t.take_all(key);
+    if let Some(entry) = t.take(key) {
+        return t.choice(&entry, &[("none", ())]).map(|()| entry);
+    }
+    let mut addresses: Vec<SocketAddr> = Vec::new();
+    for (_, entry) in &listed {
+        let parsed = socket_address(&entry.value, any);
+        addresses.extend(t.expect(entry, parsed, "a port, or an IP address and a port such as 127.0.0.1:5672"));
+    }
+    // A socket on all interfaces already covers the other addresses with its port.
+    let covers = |wide: &SocketAddr, other: &SocketAddr| {
+        wide.port() == other.port() && (wide.ip() == ANY_IPV6 || wide.ip() == ANY_IPV4 && other.is_ipv4())
+    };
+    let mut distinct: Vec<SocketAddr> = Vec::new();
+    for address in &addresses {
+        if !distinct.contains(address) && !addresses.iter().any(|wide| wide != address && covers(wide, address)) {
+            distinct.push(*address);
+        }
+    }
+    let ((first, others), (_, entry)) = distinct.split_first().zip(listed.first())?;
+    t.set(&format!("{section}.listen"), first, entry);
+    t.set(&format!("{section}.also-listen"), others, entry);
+    None
+}
+
+/// `5672`, `127.0.0.1:5672`, `::1:5672` or `[::1]:5672`.
+fn socket_address(text: &str, any: IpAddr) -> Option<SocketAddr> {
+    let Some((host, port)) = text.rsplit_once(':') else { return Some(SocketAddr::new(any, text.parse().ok()?)) };
+    Some(SocketAddr::new(parse_ip(host)?, port.parse().ok()?))
+}
+
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    if text == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { text.trim_matches(['[', ']']).parse().ok() }
+}
+
+pub(super) fn ip_address(t: &mut Translation<'_>, entry: &Entry) -> Option<IpAddr> {
+    t.expect(entry, parse_ip(&entry.value), "an IP address")
+}
+
+fn http(t: &mut Translation<'_>) {
+    let mut listen = SocketAddr::new(ANY_IPV4, 15672);
+    for prefix in ["management.listener", "management.tcp"] {
+        take_address(t, prefix, &mut listen);
+    }
+    t.set_default("http.listen", listen);
+    // RabbitMQ has no unauthenticated metrics on the management port.
+    t.set_default("http.public-metrics", false);
+
+    let mut metrics = SocketAddr::new(ANY_IPV4, 15692);
+    let mut is_wanted = t.plugins.iter().any(|name| name == "rabbitmq_prometheus");
+    if let Some(entry) = t.take("prometheus.tcp.listener") {
+        // Without an address the node would choose one on all interfaces.
+        let loopback = (entry.value == "none").then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        let parsed = loopback.or_else(|| socket_address(&entry.value, ANY_IPV4));
+        metrics = t.expect(&entry, parsed, "none, or an IP address and a port").unwrap_or(metrics);
+        is_wanted = true;
+    }
+    if take_address(t, "prometheus.tcp", &mut metrics) || is_wanted {
+        t.set_default("http.metrics-listen", metrics);
+    }
+}
+
+/// Applies `PREFIX.ip` and `PREFIX.port`. Returns whether either is set.
+fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> bool {
+    let (ip, port) = (t.take(&format!("{prefix}.ip")), t.take(&format!("{prefix}.port")));
+    address.set_ip(ip.as_ref().and_then(|ip| ip_address(t, ip)).unwrap_or(address.ip()));
+    address.set_port(port.as_ref().and_then(|port| t.number(port)).unwrap_or(address.port()));
+    ip.is_some() || port.is_some()
+}

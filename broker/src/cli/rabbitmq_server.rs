@@ -1,0 +1,109 @@
+//! `rabbitmq-server` and `warren server --rabbitmq`: runs a node with RabbitMQ's configuration and conventions.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+
+use clap::Parser;
+use tracing::{error, info, warn};
+use warren_config::rabbitmq::{Environment, Loaded, Note, storage};
+use warren_config::{Config, Console};
+
+use super::server::{self, Settings, variables};
+use super::{CliError, output};
+
+const NAME: &str = "rabbitmq-server";
+/// RabbitMQ's flags have a single hyphen.
+const DETACHED: &str = "-detached";
+
+/// Run a Warren node with RabbitMQ's configuration.
+#[derive(Debug, Parser)]
+#[command(name = NAME, version, after_help = "Use -detached to run the node in the background.")]
+struct Args {
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// Whether the program was started under RabbitMQ's name.
+pub(super) fn is_called() -> bool {
+    std::env::args_os().next().is_some_and(|program| Path::new(&program).file_name() == Some(OsStr::new(NAME)))
+}
+
+pub(super) fn main() -> Result<ExitCode, CliError> {
+    let args = Args::parse_from(std::env::args_os().filter(|argument| argument != DETACHED));
+    run(&args.settings, std::env::args_os().any(|argument| argument == DETACHED))
+}
+
+pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, CliError> {
+    let environment = Environment::read(variables())?;
+    let Loaded { mut config, mut notes, plugins } = settings.load_rabbitmq(&environment)?;
+    storage::prepare(&environment, &config).map_err(|error| CliError::Node(error.to_string()))?;
+    if is_detached {
+        return detach().map(|()| ExitCode::SUCCESS).map_err(|error| CliError::Node(format!("cannot detach: {error}")));
+    }
+    let log = server::start_logging(&config).or_else(|error| {
+        // Containers often have a read-only /var/log.
+        notes.push(Note::Warning(format!("{error}; logging to standard output instead")));
+        (config.log.file, config.log.console) = (None, Console::Stdout);
+        server::start_logging(&config)
+    })?;
+    for note in notes {
+        match note {
+            Note::Info(text) => info!("{text}"),
+            Note::Warning(text) => warn!("{text}"),
+        }
+    }
+    if let (Some(file), Console::Off) = (&config.log.file, config.log.console) {
+        output::complain(&format!("Starting Warren as {}. Logs: {}", config.node.name, file.display()));
+    }
+    let ([plain, secured], has_file) = (config.amqp_addresses(), config.log.file.is_some());
+    // Testcontainers and start-up scripts wait for these exact texts.
+    let on_serving = move || {
+        plain.iter().for_each(|address| info!("started TCP listener on {address}"));
+        secured.iter().for_each(|address| info!("started TLS (SSL) listener on {address}"));
+        info!("Server startup complete; {} plugins started.", plugins.len());
+        if let Err(error) = notify_systemd() {
+            warn!(%error, "cannot notify systemd");
+        }
+    };
+    // A detached node has no other place for its last error.
+    server::serve(config, log, Box::new(on_serving)).inspect_err(|failure| {
+        if has_file {
+            error!("{failure}");
+        }
+    })
+}
+
+/// Prints the notes to standard error, for commands that have no log.
+pub(super) fn report(loaded: Loaded) -> Config {
+    for note in loaded.notes {
+        output::complain(&match note {
+            Note::Info(text) => format!("note: {text}"),
+            Note::Warning(text) => format!("warning: {text}"),
+        });
+    }
+    loaded.config
+}
+
+/// Starts the same command in the background, out of reach of the terminal's signals.
+fn detach() -> io::Result<()> {
+    let arguments = std::env::args_os().skip(1).filter(|argument| argument != DETACHED);
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg0(NAME).args(arguments).process_group(0);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+}
+
+/// Reports readiness to a unit with `Type=notify`.
+fn notify_systemd() -> io::Result<()> {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
+}
