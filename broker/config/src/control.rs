@@ -1,8 +1,10 @@
 //! The control socket, through which `rabbitmqctl` and its siblings reach a node on their own machine.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+
+use crate::{SourceError, SourceFile};
 
 /// `[control]`
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -10,4 +12,15 @@ use serde::{Deserialize, Serialize};
 pub struct ControlConfig {
     /// The Unix socket that serves the HTTP API without a login; absent = no socket.
     pub socket: Option<PathBuf>,
+}
+
+/// The control socket that a configuration file sets. The file's other options are not checked, since they may
+/// depend on the node's environment.
+///
+/// # Errors
+/// The file is unreadable or not TOML.
+pub fn socket_in(file: &Path) -> Result<Option<PathBuf>, SourceError> {
+    let source = SourceFile::read(file)?;
+    let socket = source.values().get("control").and_then(|section| section.find_ref("socket")?.as_str());
+    Ok(socket.map(|socket| file.parent().unwrap_or(Path::new("")).join(socket)))
 }

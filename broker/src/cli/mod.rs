@@ -145,6 +145,9 @@ pub fn command() -> clap::Command {
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn main() -> ExitCode {
+    if let Some(status) = warren_ctl::main() {
+        return status;
+    }
     descriptors::raise();
     if rabbitmq_server::is_called() {
         return rabbitmq_server::main().unwrap_or_else(|error| complain(&error));

@@ -167,13 +167,7 @@ fn move_leaders(client: &Client, vhost: Option<&str>, dry_run: bool, deadline: I
     }
     loop {
         let rows: Vec<QueueRow> = client.get("/api/queues", &[])?;
-        let elsewhere = |step: &&MoveRow| {
-            let row = rows.iter().find(|row| row.name == step.queue && row.vhost == step.vhost);
-            // A queue that was deleted meanwhile needs no waiting.
-            let part = row.and_then(|row| row.parts().nth(step.partition.unwrap_or(0).into()));
-            part.is_some_and(|part| part.leader.as_ref() != Some(&step.to))
-        };
-        let left = moves.iter().filter(elsewhere).count();
+        let left = moves.iter().filter(|step| step.is_pending(&rows)).count();
         if left == 0 || Instant::now() >= deadline {
             output::say(&format!("moved {} of {}", moves.len() - left, plural(moves.len(), "queue")))?;
             return Ok(if left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });

@@ -27,6 +27,16 @@ pub struct MoveRow {
     pub bytes: Option<u64>,
 }
 
+impl MoveRow {
+    /// Whether the queue is among `queues` and does not have its new leader yet.
+    #[must_use]
+    pub fn is_pending(&self, queues: &[super::QueueRow]) -> bool {
+        let queue = queues.iter().find(|queue| queue.name == self.queue && queue.vhost == self.vhost);
+        let part = queue.and_then(|queue| queue.parts().nth(self.partition.unwrap_or(0).into()));
+        part.is_some_and(|part| part.leader.as_ref() != Some(&self.to))
+    }
+}
+
 /// `GET /api/balance`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct BalanceView {

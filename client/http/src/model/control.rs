@@ -45,6 +45,8 @@ pub struct NodeStatus {
     pub uptime: u64,
     /// Memory and disk, with their limits.
     pub resources: Resources,
+    /// The number of open files.
+    pub open_files: u64,
     /// The limit on open files.
     pub file_limit: u64,
     /// The client connections of this node.

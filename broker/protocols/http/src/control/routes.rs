@@ -82,6 +82,7 @@ async fn status(Shared(api): Shared<Api>, Extension(local): Node) -> Json<NodeSt
         is_under_maintenance: api.clients.is_under_maintenance(),
         uptime: stats.uptime.as_secs(),
         resources: stats.resources,
+        open_files: descriptors::open().unwrap_or_default() as u64,
         file_limit: descriptors::limit() as u64,
         connections: stats.connections,
         vhosts,

@@ -6,7 +6,8 @@ use axum::Json;
 use axum::extract::{Path, Query, State as Shared};
 use axum::http::StatusCode;
 use serde::Deserialize;
-use warren_catalog::{self as catalog, Command, Move, Node, State};
+use warren_catalog::{self as catalog, Command, Move, Node, Pattern, Queue, State};
+use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{DrainView, MoveRow};
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::node_name;
@@ -78,29 +79,63 @@ async fn set(api: &Api, user: &User, name: String, drained: bool) -> Result<Json
     Ok(Json(view_of(api, user, node)))
 }
 
-#[derive(Deserialize)]
+/// Query parameters that select the queues to rebalance.
+pub(crate) const AMONG: &[Field] = &[
+    optional("vhost", Kind::Text, "only queues of this virtual host"),
+    optional("vhost_pattern", Kind::Text, "only virtual hosts that match this regular expression"),
+    optional("queue_pattern", Kind::Text, "only queues that match this regular expression"),
+    optional("type", Kind::Text, "all, classic, quorum or stream"),
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct Among {
     vhost: Option<String>,
+    vhost_pattern: String,
+    queue_pattern: String,
+    #[serde(rename = "type")]
+    kind: Option<String>,
 }
 
 impl Among {
-    fn moves(&self, api: &Api, user: &User) -> Vec<(Move, MoveRow)> {
+    fn moves(&self, api: &Api, user: &User) -> Result<Vec<(Move, MoveRow)>, ApiError> {
+        let pattern = |source: &str| {
+            Pattern::check(source)
+                .map(|()| Pattern::new(source))
+                .map_err(|error| ApiError::bad_request(error.to_string()))
+        };
+        let (vhosts, queues) = (pattern(&self.vhost_pattern)?, pattern(&self.queue_pattern)?);
+        let kind = self.kind.as_deref().filter(|kind| *kind != "all");
+        if kind.is_some_and(|kind| !["classic", "quorum", "stream"].contains(&kind)) {
+            return Err(ApiError::bad_request("`type` must be all, classic, quorum or stream"));
+        }
         let live: BTreeSet<_> = api.cluster.live().into_iter().collect();
         let catalog = api.cluster.catalog();
+        let is_selected = |queue: &Queue| {
+            user.sees(&catalog, &queue.vhost)
+                && self.vhost.as_ref().is_none_or(|vhost| *vhost == queue.vhost)
+                && kind.is_none_or(|kind| kind == queue.kind().name())
+                && vhosts.is_match(&queue.vhost)
+                && queues.is_match(&queue.name)
+        };
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
-            let (queue, vhost) = place(&catalog, step.queue)?;
+            let queue = catalog.queue(step.queue).filter(|queue| is_selected(queue))?;
+            let (queue, vhost) = (queue.name.clone(), queue.vhost.clone());
             let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
             let partition = catalog.partition_number(step.queue);
             Some((step, MoveRow { queue, vhost, partition, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
         });
-        let moves = moves.filter(|(_, row)| user.sees(&catalog, &row.vhost));
-        moves.filter(|(_, row)| self.vhost.as_ref().is_none_or(|vhost| *vhost == row.vhost)).collect()
+        Ok(moves.collect())
     }
 }
 
 /// The queues that rebalancing would hand over.
-pub(crate) async fn unbalanced(user: User, Shared(api): Shared<Api>, Query(among): Query<Among>) -> Json<Vec<MoveRow>> {
-    Json(among.moves(&api, &user).into_iter().map(|(_, row)| row).collect())
+pub(crate) async fn unbalanced(
+    user: User,
+    Shared(api): Shared<Api>,
+    Query(among): Query<Among>,
+) -> Result<Json<Vec<MoveRow>>, ApiError> {
+    Ok(Json(among.moves(&api, &user)?.into_iter().map(|(_, row)| row).collect()))
 }
 
 /// Rebalances the leaders, and returns the queues that are going to be handed over.
@@ -109,7 +144,7 @@ pub(crate) async fn rebalance(
     Shared(api): Shared<Api>,
     Query(among): Query<Among>,
 ) -> Result<Json<Vec<MoveRow>>, ApiError> {
-    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user).into_iter().unzip();
+    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user)?.into_iter().unzip();
     if !moves.is_empty() {
         let moves = moves.into_iter().map(|step| (step.queue, step.epoch, step.to)).collect();
         api.cluster.propose(&user.name, Command::PlanHandovers { moves }).await?;
@@ -119,5 +154,5 @@ pub(crate) async fn rebalance(
 
 /// RabbitMQ's request for rebalancing, whose response is empty.
 pub(crate) async fn rebalance_quietly(administrator: User, api: Shared<Api>) -> Result<StatusCode, ApiError> {
-    rebalance(administrator, api, Query(Among { vhost: None })).await.map(|_| StatusCode::NO_CONTENT)
+    rebalance(administrator, api, Query(Among::default())).await.map(|_| StatusCode::NO_CONTENT)
 }

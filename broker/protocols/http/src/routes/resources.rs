@@ -11,7 +11,6 @@ use crate::handlers::{
 use crate::listing::{LIST, PAGES};
 use crate::routes::operations::Operations;
 
-const FOR_A_VHOST: &[Field] = &[optional("vhost", Kind::Text, "only queues of this virtual host")];
 const FOR_A_QUEUE: &[Field] =
     &[optional("vhost", Kind::Text, "the queue's virtual host"), optional("queue", Kind::Text, "the queue's name")];
 const ACTION: &[Field] = &[optional("action", Kind::Text, "sync, cancel_sync, elect or acknowledge")];
@@ -49,9 +48,9 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/queues/detailed", OBSERVE, "Lists queues", queues::list)
         .query(&[PAGES, queues::FILTER])
         .get("/api/queues/rebalance", OBSERVE, "The moves that rebalancing would make", leaders::unbalanced)
-        .query(&[FOR_A_VHOST])
+        .query(&[leaders::AMONG])
         .post("/api/queues/rebalance", ADMINISTRATOR, "Rebalances queue leaders", leaders::rebalance)
-        .query(&[FOR_A_VHOST])
+        .query(&[leaders::AMONG])
         .post(
             "/api/rebalance/queues",
             ADMINISTRATOR,

@@ -1,0 +1,186 @@
+//! Health checks. A failed check exits with status 69.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+
+use serde_json::{Value, json};
+
+use crate::command::{Command, Needs, command};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::node::api;
+
+const RUNNING: &str = "RabbitMQ on node {node} is fully booted and running";
+
+pub(super) const COMMANDS: &[Command] = &[
+    command("ping", "Checks that the node's process responds", ping)
+        .needs(Needs::Process)
+        .banner("Will ping {node}. This only checks if the OS process is running and responds on its control socket."),
+    command("check_running", "Checks that the node has started and reaches a majority", |c| serving(c, RUNNING))
+        .needs(Needs::Process)
+        .banner("Checking if RabbitMQ is running on node {node} ..."),
+    command("is_running", "Reports whether the node has started and reaches a majority", is_running)
+        .needs(Needs::Process)
+        .banner("Asking node {node} for its status ..."),
+    command("is_booting", "Reports whether the node is starting", is_booting)
+        .needs(Needs::Process)
+        .banner("Asking node {node} for its boot status ..."),
+    command("node_health_check", "Same as check_running", |c| serving(c, "Health check passed"))
+        .banner("Checking health of node {node} ..."),
+    command("check_virtual_hosts", "Checks that the virtual hosts are available", |c| {
+        serving(c, "Node {node} reported all vhosts as running")
+    })
+    .banner("Checking if all vhosts are running on node {node} ..."),
+    command("check_alarms", "Fails if any node has a memory or disk alarm", |c| check_alarms(c, false))
+        .banner("Asking node {node} to report any local resource alarms ..."),
+    command("check_local_alarms", "Fails if this node has a memory or disk alarm", |c| check_alarms(c, true))
+        .banner("Asking node {node} to report any local resource alarms ..."),
+    command("alarms", "Lists the memory and disk alarms", list_alarms)
+        .banner("Asking node {node} to report any known resource alarms ..."),
+    command("check_port_connectivity [--address=<ip>]", "Connects to each of the node's listeners", connectivity),
+    command("check_port_listener <port>", "Checks that the node listens on a port", |c| {
+        check(c, &api("health/checks/port-listener", &[c.arguments.at(0)])?)?;
+        c.passed("A listener for port {0} is running on node {node}.")
+    })
+    .banner("Asking node {node} if there's an active listener on port {0} ..."),
+    command("check_protocol_listener <protocol>", "Checks that the node has a listener for a protocol", |c| {
+        check(c, &api("health/checks/protocol-listener", &[&c.arguments.at(0).to_lowercase()])?)?;
+        c.passed("A listener for protocol {0} is running on node {node}.")
+    })
+    .banner("Asking node {node} if there's an active listener for protocol {0} ..."),
+    command(
+        "check_certificate_expiration [--within=<count>] [--unit=<unit>]",
+        "Fails if a certificate expires within some days, weeks, months or years",
+        certificates,
+    )
+    .banner("Checking certificate expiration for all certificates on node {node} ..."),
+    command("has_reached_target_cluster_size", "Checks that all nodes of the cluster run", |c| {
+        check(c, "/api/health/checks/reached-target-cluster-size")?;
+        c.passed("The cluster of node {node} has reached its target size")
+    }),
+];
+
+/// Runs one of the API's health checks.
+pub(super) fn check(context: &Context, path: &str) -> Result {
+    context.node.get::<Value>(path).map(drop).map_err(|error| match error {
+        Error::Rejected { status: 400, reason } => Error::Usage(reason),
+        Error::Rejected { reason, .. } => {
+            Error::Unavailable(format!("Check failed on node {}: {reason}", context.status.name))
+        }
+        other => other,
+    })
+}
+
+fn ping(context: &Context) -> Result {
+    context.report("Ping succeeded")
+}
+
+fn require_serving(context: &Context) -> Result {
+    let (name, reason) = (&context.status.name, context.status.not_serving.as_ref());
+    reason.map_or(Ok(()), |reason| Err(Error::Unavailable(format!("Node {name} does not serve clients: {reason}"))))
+}
+
+fn serving(context: &Context, passed: &str) -> Result {
+    require_serving(context)?;
+    context.passed(passed)
+}
+
+fn is_running(context: &Context) -> Result {
+    let is_running = context.status.not_serving.is_none();
+    let state = if is_running {
+        "is fully booted and running"
+    } else {
+        "is not running or has not fully booted yet (check with is_booting)"
+    };
+    context.document(&format!("RabbitMQ on node {} {state}", context.status.name), &json!({"result": is_running}))
+}
+
+fn is_booting(context: &Context) -> Result {
+    let is_booting = context.status.is_starting;
+    let state = if is_booting {
+        "is booting"
+    } else {
+        "is fully booted (check with is_running), stopped or has not started booting yet"
+    };
+    context.document(&format!("RabbitMQ on node {} {state}", context.status.name), &json!({"result": is_booting}))
+}
+
+/// An alarm that blocks publishers.
+pub(super) struct Alarm<'a> {
+    node: &'a str,
+    resource: &'a str,
+}
+
+impl Alarm<'_> {
+    pub(super) fn text(&self) -> String {
+        let kind = if self.resource == "disk" { "Free disk space" } else { "Memory" };
+        format!("{kind} alarm on node {}", self.node)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({"type": "resource_limit", "resource": self.resource, "node": self.node})
+    }
+}
+
+/// The memory and disk alarms of this node, or of all running nodes.
+pub(super) fn alarms(context: &Context, is_local: bool) -> Vec<Alarm<'_>> {
+    let nodes =
+        context.status.nodes.iter().filter(|node| node.alive && (!is_local || node.name == context.status.name));
+    let all = nodes.flat_map(|node| node.alarms.iter().map(|resource| Alarm { node: &node.name, resource }));
+    all.filter(|alarm| ["memory", "disk"].contains(&alarm.resource)).collect()
+}
+
+fn describe(context: &Context, alarms: &[Alarm<'_>], is_local: bool) -> String {
+    let name = &context.status.name;
+    match (alarms, is_local) {
+        ([], true) => format!("Node {name} reported no local alarms"),
+        ([], false) => format!("Node {name} reported no alarms, local or clusterwide"),
+        _ => alarms.iter().map(Alarm::text).collect::<Vec<_>>().join("\n"),
+    }
+}
+
+fn check_alarms(context: &Context, is_local: bool) -> Result {
+    let alarms = alarms(context, is_local);
+    let text = describe(context, &alarms, is_local);
+    if alarms.is_empty() { context.passed(&text) } else { Err(Error::Unavailable(text)) }
+}
+
+fn list_alarms(context: &Context) -> Result {
+    let alarms = alarms(context, false);
+    let rows: Vec<Value> = alarms.iter().map(Alarm::json).collect();
+    let document = json!({"result": "ok", "node": context.status.name, "alarms": rows});
+    context.document(&describe(context, &alarms, false), &document)
+}
+
+fn connectivity(context: &Context) -> Result {
+    let address = context.arguments.option("address").map(str::parse::<IpAddr>).transpose();
+    let address = address.map_err(|error| Error::Usage(format!("Invalid value for --address: {error}")))?;
+    let using = address.map(|address| format!(" using {address} for node IP address")).unwrap_or_default();
+    context.inform(&format!("Testing TCP connections to all active listeners on node {{node}}{using} ..."))?;
+    require_serving(context)?;
+    let mut ports = std::collections::BTreeSet::new();
+    for (_, listener) in &context.status.listeners {
+        let own = match listener.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            specific => specific,
+        };
+        let connect = |ip| TcpStream::connect_timeout(&SocketAddr::new(ip, listener.port()), context.timeout);
+        // Containers often have IPv6 sockets, but no IPv6 loopback address.
+        let is_dual_stack = address.is_none() && listener.ip() == Ipv6Addr::UNSPECIFIED;
+        let connected = connect(address.unwrap_or(own));
+        let connected =
+            connected.or_else(|error| if is_dual_stack { connect(Ipv4Addr::LOCALHOST.into()) } else { Err(error) });
+        connected
+            .map_err(|error| Error::Unavailable(format!("Connection to port {} failed: {error}", listener.port())))?;
+        ports.insert(listener.port());
+    }
+    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+    context.passed(&format!("Successfully connected to ports {} on node {{node}}", ports.join(", ")))
+}
+
+fn certificates(context: &Context) -> Result {
+    let within = context.arguments.option("within").unwrap_or("4");
+    let unit = context.arguments.option("unit").unwrap_or("weeks").to_lowercase();
+    check(context, &api("health/checks/certificate-expiration", &[within, &unit])?)?;
+    context.passed(&format!("No certificates are expiring within {within} {unit}."))
+}

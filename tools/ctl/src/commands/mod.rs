@@ -1,0 +1,67 @@
+//! The table of commands.
+
+mod clients;
+mod definitions;
+mod health;
+mod lifecycle;
+mod limits;
+mod links;
+mod lists;
+mod maintenance;
+mod permissions;
+mod plugins;
+mod policies;
+mod status;
+mod unsupported;
+mod users;
+mod vhosts;
+
+use crate::command::{Command, Group};
+use crate::error::{Error, Result};
+
+/// The commands of every program but `rabbitmq-plugins`.
+pub(crate) const NODE: &[Group] = &[
+    ("Health checks", health::COMMANDS),
+    ("Status", status::COMMANDS),
+    ("Nodes", lifecycle::COMMANDS),
+    ("Maintenance", maintenance::COMMANDS),
+    ("Users", users::COMMANDS),
+    ("Virtual hosts", vhosts::COMMANDS),
+    ("Permissions", permissions::COMMANDS),
+    ("Limits", limits::COMMANDS),
+    ("Policies and parameters", policies::COMMANDS),
+    ("Lists", lists::COMMANDS),
+    ("Queues and connections", clients::COMMANDS),
+    ("Shovels and federation", links::COMMANDS),
+    ("Definitions", definitions::COMMANDS),
+];
+
+/// The commands of `rabbitmq-plugins`.
+pub(crate) const PLUGINS: &[Group] = &[("Plugins", plugins::COMMANDS)];
+
+/// The command with this name. The error names the alternative to a command that Warren lacks.
+pub(crate) fn find(program: &str, groups: &[Group], name: &str) -> Result<&'static Command> {
+    let command = groups.iter().flat_map(|(_, commands)| *commands).find(|command| command.name() == name);
+    command.ok_or_else(|| match unsupported::alternative(name) {
+        Some(alternative) => {
+            Error::Failed(format!("This node is Warren, which does not support {name}. {alternative}"))
+        }
+        None => Error::Usage(format!("Command '{name}' not found. Run `{program} help` for the list of commands.")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_has_its_own_name_and_is_in_the_manual() {
+        let manual = include_str!("../../../../docs/rabbitmqctl.md");
+        let supported = NODE.iter().chain(PLUGINS).flat_map(|(_, commands)| *commands).map(Command::name);
+        let mut seen = std::collections::BTreeSet::new();
+        for name in supported.chain(unsupported::names()) {
+            assert!(seen.insert(name), "{name} is in the table twice");
+            assert!(manual.contains(&format!("`{name}`")), "{name} is missing from the manual");
+        }
+    }
+}
