@@ -90,6 +90,13 @@ groups:
         annotations:
           summary: "The policy file of {{ $labels.instance }} is not in effect"
           runbook: "`warren status` shows the reason, and `warren policy check FILE` lists the file's errors."
+      - alert: WarrenCertificateExpires
+        expr: warren_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires within two weeks"
+          runbook: "Replace the file. The node reloads it within seconds, or logs why it keeps the old certificate."
       - alert: WarrenMovesAreStuck
         expr: warren_cluster_rebalance_running == 1 and changes(warren_cluster_rebalance_moves_done[1h]) == 0
         for: 1h

@@ -13,11 +13,13 @@ mod lenient;
 mod load;
 mod log;
 mod network;
+mod oauth;
 mod options;
 pub mod rabbitmq;
 mod secret;
 mod source;
 mod text;
+mod tls;
 mod units;
 mod users;
 mod validate;
@@ -30,11 +32,13 @@ pub use lenient::{deserialize_lenient, remove_value};
 pub use load::{load, options};
 pub use log::{Console, Level, LogConfig, LogFormat};
 pub use network::{InvalidNetwork, Network};
+pub use oauth::OauthConfig;
 pub use options::{
-    AlarmConfig, AmqpConfig, ClientCertificates, Config, Dialect, HttpConfig, LoginFrom, MembershipConfig, NodeConfig,
-    OauthConfig, PeerConfig, PolicyConfig, ReplicationConfig, TlsConfig,
+    AlarmConfig, AmqpConfig, Config, Dialect, HttpConfig, MembershipConfig, NodeConfig,
+    PeerConfig, PolicyConfig, ReplicationConfig,
 };
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};
+pub use tls::{CIPHER_SUITES, ClientCertificates, LoginFrom, TlsConfig, TlsVersion};
 pub use units::{Period, Share, Size, UnitError};
 pub use users::{Mechanism, UserConfig};

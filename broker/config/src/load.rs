@@ -145,6 +145,9 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
     if said_here("node.data") {
         config.node.data = folder.join(&config.node.data);
     }
+    if said_here("oauth.signing-keys") {
+        config.oauth.signing_keys.values_mut().for_each(|path| *path = folder.join(&*path));
+    }
     for (key, path) in [
         ("node.pid-file", &mut config.node.pid_file),
         ("cluster.definitions", &mut config.cluster.definitions),
@@ -155,9 +158,12 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
         ("control.socket", &mut config.control.socket),
         ("tls.certificate", &mut config.tls.certificate),
         ("tls.key", &mut config.tls.key),
+        ("tls.key-password-file", &mut config.tls.key_password_file),
         ("tls.authorities", &mut config.tls.authorities),
         ("http.certificate", &mut config.http.certificate),
         ("http.key", &mut config.http.key),
+        ("http.key-password-file", &mut config.http.key_password_file),
+        ("http.authorities", &mut config.http.authorities),
         ("users.default-password-file", &mut config.users.default_password_file),
         ("auth-ldap.authorities", &mut config.auth_ldap.authorities),
         ("auth-ldap.certificate", &mut config.auth_ldap.certificate),

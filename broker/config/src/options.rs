@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterConfig, LogConfig, Mechanism, Network, Period, Share, Size, UserConfig, address};
+use crate::oauth::OauthConfig;
+use crate::tls::{ClientCertificates, TlsConfig, TlsVersion};
+use crate::{ClusterConfig, LogConfig, Mechanism, Network, Period, Secret, Share, Size, UserConfig, address};
 
 /// All options of a node. In files, an option has the name of its field, with hyphens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -117,52 +119,6 @@ pub struct AmqpConfig {
     pub proxy_protocol: bool,
 }
 
-/// `[tls]`
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct TlsConfig {
-    /// Where clients connect with TLS; absent = nowhere.
-    #[serde(deserialize_with = "address::read_if_any")]
-    pub listen: Option<SocketAddr>,
-    /// Further addresses for clients with TLS.
-    #[serde(deserialize_with = "address::read_all")]
-    pub also_listen: Vec<SocketAddr>,
-    /// The node's certificate and the intermediate ones up to its authority, as PEM.
-    pub certificate: Option<PathBuf>,
-    /// The certificate's private key, as PEM.
-    pub key: Option<PathBuf>,
-    /// The authorities that clients' certificates are signed by, as PEM.
-    pub authorities: Option<PathBuf>,
-    /// Whether clients have to present a certificate.
-    pub client_certificates: ClientCertificates,
-    /// Which part of a client's certificate is the user name of an EXTERNAL login.
-    pub login_from: LoginFrom,
-}
-
-/// Which certificates clients have to present.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ClientCertificates {
-    /// None.
-    #[default]
-    Ignored,
-    /// A valid one, or none.
-    Optional,
-    /// A valid one.
-    Required,
-}
-
-/// Which part of a certificate is a user's name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum LoginFrom {
-    /// The subject's common names.
-    CommonName,
-    /// The whole subject, by RFC 4514.
-    #[default]
-    DistinguishedName,
-}
-
 /// `[peer]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -206,6 +162,25 @@ pub struct HttpConfig {
     pub certificate: Option<PathBuf>,
     /// The certificate's private key, as PEM.
     pub key: Option<PathBuf>,
+    /// As [`TlsConfig::key_password`].
+    pub key_password: Option<Secret>,
+    /// As [`TlsConfig::key_password_file`].
+    pub key_password_file: Option<PathBuf>,
+    /// Another address for the API, where other machines must use TLS regardless of `admit_without_tls`.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub tls_listen: Option<SocketAddr>,
+    /// As [`TlsConfig::versions`].
+    pub versions: Vec<TlsVersion>,
+    /// As [`TlsConfig::ciphers`].
+    pub ciphers: Vec<String>,
+    /// As [`TlsConfig::honor_cipher_order`].
+    pub honor_cipher_order: bool,
+    /// As [`TlsConfig::authorities`].
+    pub authorities: Option<PathBuf>,
+    /// Whether HTTPS clients have to present a certificate. They still need a login.
+    pub client_certificates: ClientCertificates,
+    /// As [`TlsConfig::depth`].
+    pub depth: Option<u8>,
     /// Whether other machines are also answered without TLS.
     pub admit_without_tls: bool,
     /// Addresses and CIDR networks of reverse proxies whose `X-Forwarded-For` header is trusted.
@@ -266,51 +241,6 @@ pub struct AlarmConfig {
     pub disk_free_limit: Size,
     /// That limit as a multiple of the node's memory. It replaces `disk_free_limit`.
     pub disk_free_limit_relative: Option<f64>,
-}
-
-/// `[oauth]`, with RabbitMQ's names. Clients may log in with access tokens if it says where the keys
-/// are.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct OauthConfig {
-    /// The file with the keys that tokens are signed with, a JWK set.
-    pub jwks_file: Option<PathBuf>,
-    /// The address of such keys, if there is no file.
-    pub jwks_url: Option<String>,
-    /// Who has to have issued the tokens. Without the other two, the issuer is asked for its keys.
-    pub issuer: Option<String>,
-    /// The authorities that the server of the keys may be signed by, as PEM; absent = those of the
-    /// system.
-    pub authorities: Option<PathBuf>,
-    /// The name by which tokens mean this cluster.
-    pub resource_server_id: String,
-    /// Whether tokens have to be for that name (`aud`).
-    pub verify_aud: bool,
-    /// What scopes for this cluster begin with; absent = that name and a dot.
-    pub scope_prefix: Option<String>,
-    /// Claims with further scopes, separated by spaces; a dot leads into an object.
-    pub additional_scopes_key: String,
-    /// The claims with the user's name that come before `sub` and `client_id`.
-    pub preferred_username_claims: Vec<String>,
-    /// What other scopes mean here.
-    pub scope_aliases: BTreeMap<String, Vec<String>>,
-}
-
-impl Default for OauthConfig {
-    fn default() -> Self {
-        Self {
-            jwks_file: None,
-            jwks_url: None,
-            issuer: None,
-            authorities: None,
-            resource_server_id: "rabbitmq".to_owned(),
-            verify_aud: true,
-            scope_prefix: None,
-            additional_scopes_key: String::new(),
-            preferred_username_claims: Vec::new(),
-            scope_aliases: BTreeMap::new(),
-        }
-    }
 }
 
 impl Default for NodeConfig {
@@ -374,6 +304,15 @@ impl Default for HttpConfig {
             drills: None,
             certificate: None,
             key: None,
+            key_password: None,
+            key_password_file: None,
+            tls_listen: None,
+            versions: TlsVersion::ALL.to_vec(),
+            ciphers: Vec::new(),
+            honor_cipher_order: false,
+            authorities: None,
+            client_certificates: ClientCertificates::Ignored,
+            depth: None,
             admit_without_tls: false,
             trusted_proxies: Vec::new(),
             dialect: None,

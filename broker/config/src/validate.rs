@@ -1,5 +1,6 @@
 //! Checks that go beyond the type of a single option.
 
+use crate::oauth::ALGORITHMS;
 use crate::{ClientCertificates, Config, Period, Problem};
 
 impl Config {
@@ -63,16 +64,26 @@ impl Config {
                 "expected a file, since tls.listen is set",
             );
         }
-        expect(
-            tls.client_certificates == ClientCertificates::Ignored
-                || tls.authorities.is_some()
-                || !known(&["tls.authorities"]),
-            "tls.authorities",
-            "expected a CA certificate file, since tls.client-certificates is enabled",
-        );
+        for (section, tls) in [("tls", tls), ("http", &self.http.tls())] {
+            let key = |option: &str| format!("{section}.{option}");
+            expect(
+                tls.client_certificates == ClientCertificates::Ignored
+                    || tls.authorities.is_some()
+                    || !known(&[&key("authorities")]),
+                &key("authorities"),
+                &format!("expected a CA certificate file, since {section}.client-certificates is enabled"),
+            );
+            expect(!tls.versions.is_empty(), &key("versions"), "expected tlsv1.2, tlsv1.3 or both");
+            let supported = crate::CIPHER_SUITES.map(|(name, _)| name);
+            for (index, name) in tls.ciphers.iter().enumerate() {
+                let expected = format!("expected one of {}", supported.join(", "));
+                expect(supported.contains(&name.as_str()), &key(&format!("ciphers.{index}")), &expected);
+            }
+        }
         let http = &self.http;
+        let needs_tls = http.tls_listen.is_some() || http.client_certificates != ClientCertificates::Ignored;
         for (path, key, wants) in [
-            (&http.certificate, "http.certificate", http.key.is_some() || http.admit_without_tls),
+            (&http.certificate, "http.certificate", http.key.is_some() || http.admit_without_tls || needs_tls),
             (&http.key, "http.key", http.certificate.is_some()),
         ] {
             expect(
@@ -83,13 +94,21 @@ impl Config {
         }
         let oauth = &self.oauth;
         let fetches_from_issuer = oauth.jwks_file.is_none() && oauth.jwks_url.is_none();
-        let issuer = oauth.issuer.as_ref().filter(|_| fetches_from_issuer);
-        for (address, key) in [(oauth.jwks_url.as_ref(), "oauth.jwks-url"), (issuer, "oauth.issuer")] {
+        let issuer = oauth.issuer.as_ref().filter(|_| fetches_from_issuer && oauth.discovery_url.is_none());
+        for (address, key) in [
+            (oauth.jwks_url.as_ref(), "oauth.jwks-url"),
+            (oauth.discovery_url.as_ref(), "oauth.discovery-url"),
+            (issuer, "oauth.issuer"),
+        ] {
             expect(
                 address.is_none_or(|address| is_tamper_proof(address)),
                 key,
                 "expected an https:// URL, since anyone who can alter the keys can log in as any user",
             );
+        }
+        for (index, name) in oauth.algorithms.iter().enumerate() {
+            let expected = format!("expected one of {}", ALGORITHMS.join(", "));
+            expect(ALGORITHMS.contains(&name.as_str()), &format!("oauth.algorithms.{index}"), &expected);
         }
         expect(
             !oauth.resource_server_id.is_empty(),

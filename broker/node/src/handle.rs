@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -31,7 +30,7 @@ use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_message::RemoteQueue;
 use warren_oauth::Tokens;
 use warren_replication::types::{NodeId, Process, QueueId};
-use warren_service::{BoxFuture, Cluster, NodeStats};
+use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats};
 use warren_shard::step::Local;
 use warren_store::Database;
 
@@ -70,6 +69,8 @@ pub(super) struct Node {
     pub(super) resources: watch::Receiver<Resources>,
     /// Where clients connect: protocols and addresses.
     pub(super) listeners: Vec<(&'static str, SocketAddr)>,
+    /// The TLS side of each listener that has one, by protocol.
+    pub(super) tls: Vec<(&'static str, Arc<warren_tls::Server>)>,
     /// Counts of the messages that this node's clients published to exchanges.
     pub(super) exchange_stats: Arc<ExchangeStats>,
     /// When the node started.
@@ -302,8 +303,14 @@ impl Cluster for Node {
             resources: *self.resources.borrow(),
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),
+            certificates: self.tls.iter().flat_map(|(protocol, server)| expiries(protocol, server)).collect(),
         }
     }
+}
+
+fn expiries(protocol: &'static str, server: &warren_tls::Server) -> Vec<CertificateExpiry> {
+    let expiry = server.expiry();
+    expiry.earliest().map(|(file, time)| CertificateExpiry { protocol, file: file.to_owned(), time }).collect()
 }
 
 impl Control for Node {
@@ -316,17 +323,11 @@ impl Control for Node {
     }
 
     fn certificates(&self) -> Vec<Certificate> {
-        let Config { tls, http, .. } = &self.config;
-        let presented = [(SECURED, &tls.certificate), (HTTPS, &http.certificate)].into_iter();
-        let certificate = |(protocol, file): (&'static str, &Option<PathBuf>)| {
-            let address = self.listeners.iter().find(|(known, _)| *known == protocol)?.1;
-            let file = file.as_ref()?;
-            // If the certificate cannot be read, the error is logged, and clients still get the previous
-            // one.
-            let ends = warren_tls::ends(file).ok()?;
-            Some(Certificate { protocol, address, file: file.display().to_string(), ends })
+        let certificate = |(protocol, server): &(&'static str, Arc<warren_tls::Server>)| {
+            let address = self.listeners.iter().find(|(known, _)| known == protocol)?.1;
+            Some(Certificate { protocol, address, expiry: server.expiry() })
         };
-        presented.filter_map(certificate).collect()
+        self.tls.iter().filter_map(certificate).collect()
     }
 
     fn forget(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<(), ProposalError>> {

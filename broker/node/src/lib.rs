@@ -175,6 +175,10 @@ async fn serve(
     let metrics = metrics(&config.http).await?;
     let amqp_listeners = settings::amqp_listeners(&config)?;
     let https = settings::https(&config)?;
+    let secured_http = match config.http.tls_listen {
+        Some(address) => Some(bind("http.tls-listen", address).await?),
+        None => None,
+    };
     let tokens = settings::tokens(&config)?;
     let backends = warren_broker::auth::Backends::new(&config)?.map(Arc::new);
 
@@ -227,6 +231,7 @@ async fn serve(
         blocked: is_blocked,
         resources,
         listeners,
+        tls: settings::tls_servers(&amqp_listeners, https.as_ref()),
         exchange_stats: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
@@ -257,7 +262,7 @@ async fn serve(
         tasks.spawn(async move { tokens.follow().await });
     }
     tasks.spawn(readiness::watch(Arc::clone(&node)));
-    tasks.until_failure(api.clone().serve(http, metrics, shares.http, https));
+    tasks.until_failure(api.clone().serve(http, secured_http, metrics, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
     let bandwidth = Some(config.balancing.bandwidth.get()).filter(|limit| *limit > 0);

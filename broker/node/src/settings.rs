@@ -14,7 +14,6 @@ use warren_config::{BalancingConfig, Config};
 use warren_http::{ControlSocket, Encryption};
 use warren_membership::{AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
-use warren_tls::ServerFiles;
 use warren_trust::Trust;
 
 use super::NodeError;
@@ -99,22 +98,34 @@ pub(super) fn amqp_listeners(config: &Config) -> io::Result<Vec<Listener>> {
 
 /// How the HTTP API is encrypted, if it is.
 pub(super) fn https(config: &Config) -> io::Result<Option<Encryption>> {
-    let (Some(certificate), Some(key)) = (config.http.certificate.clone(), config.http.key.clone()) else {
+    if config.http.certificate.is_none() {
         return Ok(None);
-    };
-    let server = warren_tls::Server::new(ServerFiles { certificate, key, clients: None })?;
+    }
+    let server = tls::load(config.http.tls())?;
     Ok(Some(Encryption { server: Arc::new(server), admits_plain: config.http.admit_without_tls }))
+}
+
+/// The TLS side of each listener that has one, by protocol.
+pub(super) fn tls_servers(
+    amqp: &[Listener],
+    https: Option<&Encryption>,
+) -> Vec<(&'static str, Arc<warren_tls::Server>)> {
+    let amqp = amqp.iter().filter_map(Listener::tls).map(|server| (SECURED, server.settings()));
+    amqp.chain(https.map(|https| (HTTPS, Arc::clone(&https.server)))).collect()
 }
 
 /// The checker of access tokens, if the configuration says where their keys are.
 pub(super) fn tokens(config: &Config) -> io::Result<Option<Arc<Tokens>>> {
     let told = config.oauth.clone();
-    let keys = match (told.jwks_file, told.jwks_url, &told.issuer) {
-        (Some(file), _, _) => Source::File(file),
-        (None, Some(address), _) => Source::Url(address),
-        (None, None, Some(issuer)) => Source::Issuer(issuer.clone()),
-        (None, None, None) => return Ok(None),
+    let keys = match (told.jwks_file, told.jwks_url, told.discovery_url, &told.issuer) {
+        (Some(file), ..) => Some(Source::File(file)),
+        (None, Some(address), ..) => Some(Source::Url(address)),
+        (None, None, Some(address), _) => Some(Source::Discovery(address)),
+        (None, None, None, issuer) => issuer.as_deref().map(Source::of_issuer),
     };
+    if keys.is_none() && told.signing_keys.is_empty() {
+        return Ok(None);
+    }
     let usual = ["sub", "client_id"].map(str::to_owned);
     let tokens = Tokens::new(warren_oauth::Settings {
         keys,
@@ -122,7 +133,9 @@ pub(super) fn tokens(config: &Config) -> io::Result<Option<Arc<Tokens>>> {
         scope_prefix: told.scope_prefix.unwrap_or_else(|| format!("{}.", told.resource_server_id)),
         resource_server_id: told.resource_server_id,
         verify_audience: told.verify_aud,
-        issuer: told.issuer,
+        issuers: told.issuer.into_iter().chain(told.additional_issuers).filter(|_| told.verify_issuer).collect(),
+        signing_keys: told.signing_keys,
+        algorithms: told.algorithms,
         additional_scopes: told.additional_scopes_key.split_whitespace().map(str::to_owned).collect(),
         scope_aliases: told.scope_aliases,
         username_claims: told.preferred_username_claims.into_iter().chain(usual).collect(),
@@ -141,8 +154,8 @@ pub(super) fn listeners(
     let (plain, secured) = amqp.split_at(config.amqp_addresses()[0].len());
     let mut listeners = Vec::from_iter(plain.iter().map(|amqp| ("amqp", amqp.address())));
     listeners.push((HTTP, http));
-    // The same listener takes both.
-    listeners.extend(config.http.certificate.as_ref().map(|_| (HTTPS, http)));
+    // Without an address of its own, HTTPS shares that of HTTP.
+    listeners.extend(config.http.certificate.as_ref().map(|_| (HTTPS, config.http.tls_listen.unwrap_or(http))));
     if let Some(metrics) = metrics {
         listeners.push((METRICS, metrics.local_addr()?));
     }

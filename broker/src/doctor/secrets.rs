@@ -1,14 +1,12 @@
 //! The cluster's secret and the certificates for clients, of AMQP and of HTTP.
 
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use warren_clients::tls;
-use warren_config::Config;
+use warren_config::{Config, TlsConfig};
 use warren_replication::plural;
-use warren_tls::{Server, ServerFiles};
 
 use super::Finding;
 
@@ -51,25 +49,23 @@ fn secret(config: &Config) -> Option<Finding> {
     })
 }
 
-fn amqp(config: &Config) -> Option<Finding> {
-    config.tls.listen?;
-    let file = config.tls.certificate.as_deref().unwrap_or(Path::new(""));
-    // As the node reads them: with the key, and the authorities of clients.
-    Some(certificate(file, tls::Server::new(config.tls.clone()).map(drop)))
+fn amqp(config: &Config) -> Vec<Finding> {
+    config.tls.listen.map_or_else(Vec::new, |_| certificates(config.tls.clone()))
 }
 
-fn https(config: &Config) -> Option<Finding> {
-    let (certificate, key) = (config.http.certificate.clone()?, config.http.key.clone()?);
-    let file = certificate.clone();
-    Some(self::certificate(&file, Server::new(ServerFiles { certificate, key, clients: None }).map(drop)))
+fn https(config: &Config) -> Vec<Finding> {
+    config.http.certificate.as_ref().map_or_else(Vec::new, |_| certificates(config.http.tls()))
 }
 
-/// What there is to say of a certificate, once the node has tried to use it.
-fn certificate(file: &Path, used: io::Result<()>) -> Finding {
-    match used.and_then(|()| warren_tls::ends(file)) {
-        Err(error) => Finding::problem(CERTIFICATE, error.to_string(), "the node does not start with these files"),
-        Ok(ends) => left(file, ends.duration_since(SystemTime::now()).ok()),
-    }
+/// Loads a listener's files as the node does, and reports the earliest expiry in each.
+fn certificates(listener: TlsConfig) -> Vec<Finding> {
+    let expiry = match tls::load(listener) {
+        Ok(server) => server.expiry(),
+        Err(error) => {
+            return vec![Finding::problem(CERTIFICATE, error.to_string(), "the node does not start with these files")];
+        }
+    };
+    expiry.earliest().map(|(file, time)| left(file, time.duration_since(SystemTime::now()).ok())).collect()
 }
 
 /// What there is to say of a certificate that ends after so long, or has ended.
@@ -77,7 +73,7 @@ fn left(file: &Path, left: Option<Duration>) -> Finding {
     let file = file.display();
     let advice = "renew it: the node reloads the file within seconds";
     match left.map(|left| left.as_secs() / DAY.as_secs()) {
-        None => Finding::problem(CERTIFICATE, format!("{file} has expired: clients reject the node"), advice),
+        None => Finding::problem(CERTIFICATE, format!("{file} has expired: handshakes that need it fail"), advice),
         Some(days) if days <= SOON => {
             Finding::warning(CERTIFICATE, format!("{file} expires in {}", plural(days, "day")), advice)
         }
@@ -111,13 +107,27 @@ mod tests {
         let grade = |days: Option<u32>| left(Path::new("c"), days.map(|days| DAY * days)).grade;
         assert_eq!([Some(90), Some(7), None].map(grade), [Grade::Ok, Grade::Warning, Grade::Problem]);
         let mut config = Config::default();
-        assert_eq!((amqp(&config), https(&config)), (None, None));
+        assert_eq!((amqp(&config), https(&config)), (Vec::new(), Vec::new()));
         let (file, key) = (Some("/nowhere/c.pem".into()), Some("/nowhere/k.pem".into()));
         config.tls.listen = Some(([127, 0, 0, 1], 5671).into());
         (config.tls.certificate, config.tls.key) = (file.clone(), key.clone());
         (config.http.certificate, config.http.key) = (file, key);
         for found in [amqp(&config), https(&config)] {
-            assert!(found.unwrap().says.starts_with("/nowhere/"));
+            assert!(found[0].says.starts_with("/nowhere/"));
         }
+    }
+
+    #[test]
+    fn an_expired_ca_for_clients_is_a_problem() {
+        let fixture = |name: &str| Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/tls/fixtures").join(name));
+        let found = certificates(TlsConfig {
+            certificate: fixture("leaf.pem"),
+            key: fixture("pkcs8-aes.key"),
+            key_password: Some("sesame".into()),
+            authorities: fixture("v1-expired.pem"),
+            client_certificates: warren_config::ClientCertificates::Optional,
+            ..TlsConfig::default()
+        });
+        assert_eq!(found.iter().map(|finding| finding.grade).collect::<Vec<_>>(), [Grade::Ok, Grade::Problem]);
     }
 }

@@ -11,12 +11,14 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use warren_amqp::uri::{self, TlsOptions, Uri};
+use warren_tls::{verify_tls12_signature, verify_tls13_signature};
 
 /// A connected stream.
 #[derive(Debug)]
@@ -43,7 +45,8 @@ impl Transport {
             uri::ServerName::Host | uri::ServerName::Any => uri.host().to_owned(),
         };
         let name = ServerName::try_from(name).map_err(warren_tls::invalid)?;
-        let stream = TlsConnector::from(Arc::new(config(options)?)).connect(name, stream).await?;
+        let stream = TlsConnector::from(Arc::new(config(options)?)).connect(name, stream).await;
+        let stream = stream.map_err(|error| io::Error::new(error.kind(), warren_tls::explain(error)))?;
         Ok(Self::Tls(Box::new(stream)))
     }
 
@@ -109,9 +112,11 @@ fn config(options: &TlsOptions) -> io::Result<ClientConfig> {
     };
     let mut config = match &options.identity {
         None => builder.with_no_client_auth(),
-        Some((certificate, key)) => builder
-            .with_client_auth_cert(warren_tls::certificates(certificate)?, warren_tls::key(key)?)
-            .map_err(warren_tls::invalid)?,
+        Some((certificate, key)) => {
+            let password = options.key_password.as_ref().map(|password| password.0.as_str());
+            let identity = warren_tls::identity(certificate, key, password)?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
     };
     config.enable_sni = !any_name;
     Ok(config)
@@ -212,6 +217,35 @@ mod tests {
             let client = async { Transport::connect(&uri.parse().unwrap()).await?.read_u8().await };
             let (_, read) = tokio::join!(server, client);
             assert_eq!(read.as_ref().ok(), is_accepted.then_some(&7), "{uri}: {read:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn encrypted_keys_and_v1_certificates_connect() {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto/tls/fixtures");
+        let file = |name: &str| format!("{fixtures}/{name}").into();
+        let server = warren_tls::Server::new(warren_tls::ServerSettings {
+            certificate: file("v1.pem"),
+            key: file("leaf.key"),
+            clients: Some(warren_tls::ClientAuthorities { file: file("root.pem"), required: true, depth: None }),
+            ..Default::default()
+        });
+        let acceptor = server.unwrap().acceptor();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let files =
+            format!("cacertfile={fixtures}/root.pem&certfile={fixtures}/v1.pem&keyfile={fixtures}/pkcs8-aes.key");
+        for (options, cause) in [
+            ("password=sesame&verify=verify_none", None),
+            ("password=sesame", Some("X.509 v1")),
+            ("verify=verify_none", Some("no password is set")),
+        ] {
+            let uri = format!("amqps://{}?{files}&{options}", listener.local_addr().unwrap());
+            let server = async { acceptor.accept(listener.accept().await?.0).await?.write_u8(7).await };
+            let client = async { Transport::connect(&uri.parse().unwrap()).await?.read_u8().await };
+            match (tokio::join!(server, client).1, cause) {
+                (Err(error), Some(cause)) => assert!(error.to_string().contains(cause), "{error}"),
+                (read, cause) => assert_eq!((read.unwrap(), cause), (7, None)),
+            }
         }
     }
 }

@@ -289,7 +289,7 @@ enum Timeout {
 }
 
 fn unreachable(url: &str, error: &impl ToString) -> ClientError {
-    ClientError::Unreachable { url: url.to_owned(), reason: error.to_string() }
+    ClientError::Unreachable { url: url.to_owned(), reason: warren_tls::explain(error.to_string()) }
 }
 
 fn read<T: DeserializeOwned>(mut response: Response<ureq::Body>, url: &str) -> Result<T, ClientError> {

@@ -55,13 +55,25 @@ impl Mechanism {
 pub struct TlsOptions {
     /// `cacertfile`: the trusted authorities; `None` means those of the system.
     pub authorities: Option<PathBuf>,
-    /// `certfile` and `keyfile`: the client's certificate and key.
+    /// `certfile` and `keyfile`: the client's certificate and key. Without `keyfile`, both are in one file.
     pub identity: Option<(PathBuf, PathBuf)>,
+    /// `password`: the password of an encrypted key.
+    pub key_password: Option<KeyPassword>,
     /// `verify=verify_none` accepts any certificate. Unlike with RabbitMQ's client, certificates
     /// are checked by default.
     pub verify: bool,
     /// `server_name_indication`.
     pub server_name: ServerName,
+}
+
+/// The password of a private key, which `Debug` does not show.
+#[derive(Clone, PartialEq, Eq)]
+pub struct KeyPassword(pub String);
+
+impl fmt::Debug for KeyPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(secret)")
+    }
 }
 
 /// The name that the server's certificate must have.
@@ -146,19 +158,23 @@ impl FromStr for Uri {
     type Err = UriError;
 
     fn from_str(text: &str) -> Result<Self, UriError> {
-        Self::read(text, "/")
+        match unknown_parameters(text).into_iter().next() {
+            Some(name) => Err(UriError::Parameter { name, what: "unknown parameter" }),
+            None => Self::read(text, "/"),
+        }
     }
 }
 
 impl Uri {
-    /// Reads a URI. One without a path means the virtual host `without_path`.
+    /// Reads a URI as RabbitMQ reads those of links: unlike [`FromStr`], it ignores [`unknown_parameters`]. A URI
+    /// without a path means the virtual host `without_path`.
     ///
     /// # Errors
     /// See [`UriError`].
     pub fn read(text: &str, without_path: &str) -> Result<Self, UriError> {
         let (rest, is_tls) = match text.split_once("://") {
-            Some(("amqp", rest)) => (rest, false),
-            Some(("amqps", rest)) => (rest, true),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("amqp") => (rest, false),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("amqps") => (rest, true),
             _ => return Err(UriError::Form),
         };
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -190,9 +206,16 @@ impl Uri {
             vhost,
             heartbeat: options.heartbeat,
             mechanisms: options.mechanisms(is_tls)?,
-            tls: is_tls.then(|| options.tls()).transpose()?,
+            tls: is_tls.then(|| options.tls()),
         })
     }
+}
+
+/// The names of the query parameters that have no meaning in Warren or RabbitMQ, or no value.
+#[must_use]
+pub fn unknown_parameters(uri: &str) -> Vec<String> {
+    let query = uri.split_once('?').map_or("", |(_, query)| before_fragment(query));
+    Options::read(query).map(|options| options.unknown).unwrap_or_default()
 }
 
 /// The parameters of a query, with the names that RabbitMQ's clients know.
@@ -203,15 +226,21 @@ struct Options {
     authorities: Option<PathBuf>,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
+    key_password: Option<KeyPassword>,
     verify_none: bool,
     server_name: ServerName,
+    unknown: Vec<String>,
 }
 
 impl Options {
     fn read(query: &str) -> Result<Self, UriError> {
         let mut options = Self::default();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-            let (name, value) = parameter.split_once('=').ok_or(UriError::Form)?;
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            if name == parameter {
+                options.unknown.push(name.to_owned());
+                continue;
+            }
             let value = decode(value)?;
             options.set(name, value).map_err(|what| UriError::Parameter { name: name.to_owned(), what })?;
         }
@@ -220,13 +249,18 @@ impl Options {
 
     fn set(&mut self, name: &str, value: String) -> Result<(), &'static str> {
         match name {
-            "heartbeat" => self.heartbeat = Some(value.parse().map_err(|_| "expected a number of seconds")?),
-            "auth_mechanism" => self.mechanisms.push(match value.trim_start_matches("amqp_auth_mechanisms:") {
-                "plain" => Mechanism::Plain,
-                "amqplain" => Mechanism::AmqPlain,
-                "external" => Mechanism::External,
-                _ => return Err("expected plain, amqplain or external"),
-            }),
+            "heartbeat" => {
+                let seconds: u64 = value.parse().map_err(|_| "expected a number of seconds")?;
+                self.heartbeat = Some(u16::try_from(seconds).unwrap_or(u16::MAX));
+            }
+            "auth_mechanism" => {
+                self.mechanisms.push(match value.to_ascii_lowercase().trim_start_matches("amqp_auth_mechanisms:") {
+                    "plain" => Mechanism::Plain,
+                    "amqplain" => Mechanism::AmqPlain,
+                    "external" => Mechanism::External,
+                    _ => return Err("expected plain, amqplain or external"),
+                })
+            }
             "cacertfile" => self.authorities = Some(value.into()),
             "certfile" => self.certificate = Some(value.into()),
             "keyfile" => self.key = Some(value.into()),
@@ -240,17 +274,14 @@ impl Options {
             "server_name_indication" if value == "disable" => self.server_name = ServerName::Any,
             "server_name_indication" => self.server_name = ServerName::Is(value),
             "customize_hostname_check" if value == "https" => {}
-            "password" => {
-                return Err("encrypted key files are not supported; a user's password goes before the host: \
-                 amqp://user:password@host");
-            }
+            "password" => self.key_password = Some(KeyPassword(value)),
             // These are not needed: links use one channel, and frames and certificate chains of
             // the usual size. `depth` is a server's option anyway.
             "channel_max" | "frame_max" | "connection_timeout" | "depth" => {
                 value.parse::<u64>().map_err(|_| "expected a number")?;
             }
             "fail_if_no_peer_cert" => drop(value.parse::<bool>().map_err(|_| "expected true or false")?),
-            _ => return Err("unknown parameter"),
+            _ => self.unknown.push(name.to_owned()),
         }
         Ok(())
     }
@@ -258,27 +289,20 @@ impl Options {
     /// The login mechanisms to use.
     fn mechanisms(&self, is_tls: bool) -> Result<Vec<Mechanism>, UriError> {
         if self.mechanisms.contains(&Mechanism::External) && !(is_tls && self.certificate.is_some()) {
-            let what = "external requires amqps:// with certfile and keyfile";
+            let what = "external requires amqps:// with certfile";
             return Err(UriError::Parameter { name: "auth_mechanism".to_owned(), what });
         }
         Ok(self.mechanisms.clone())
     }
 
-    fn tls(self) -> Result<TlsOptions, UriError> {
-        let identity = match (self.certificate, self.key) {
-            (Some(certificate), Some(key)) => Some((certificate, key)),
-            (None, None) => None,
-            _ => {
-                let what = "certfile and keyfile must be set together";
-                return Err(UriError::Parameter { name: "certfile".to_owned(), what });
-            }
-        };
-        Ok(TlsOptions {
+    fn tls(self) -> TlsOptions {
+        TlsOptions {
             authorities: self.authorities,
-            identity,
+            identity: self.certificate.map(|certificate| (certificate.clone(), self.key.unwrap_or(certificate))),
+            key_password: self.key_password,
             verify: !self.verify_none,
             server_name: self.server_name,
-        })
+        }
     }
 }
 
@@ -384,8 +408,6 @@ mod tests {
     fn a_parameter_that_is_not_understood_is_an_error_that_names_it() {
         for (query, name) in [
             ("heartbeat=x", "heartbeat"),
-            ("certfile=/c.pem", "certfile"),
-            ("password=secret", "password"),
             ("auth_mechanism=crdemo", "auth_mechanism"),
             ("auth_mechanism=external", "auth_mechanism"),
             ("verify=maybe", "verify"),
@@ -394,6 +416,18 @@ mod tests {
             let told = format!("amqps://host?{query}").parse::<Uri>().unwrap_err().to_string();
             assert!(told.contains(&format!(": {name}: ")) && !told.contains("secret"), "{told}");
         }
+    }
+
+    #[test]
+    fn links_accept_what_rabbitmq_accepts() {
+        let text = "AMQPS://host?certfile=/both.pem&password=s%26&auth_mechanism=PLAIN&heartbeat=70000&locale=en&flag";
+        let uri = Uri::read(text, "/").unwrap();
+        assert_eq!((uri.heartbeat, uri.mechanisms), (Some(u16::MAX), vec![Mechanism::Plain]));
+        let tls = uri.tls.unwrap();
+        assert!(!format!("{tls:?}").contains("s&"));
+        assert_eq!(tls.identity, Some(("/both.pem".into(), "/both.pem".into())));
+        assert_eq!(tls.key_password, Some(KeyPassword("s&".to_owned())));
+        assert_eq!(unknown_parameters(text), ["locale", "flag"]);
     }
 
     #[test]

@@ -9,6 +9,8 @@ use crate::{Grants, Settings, TokenError};
 
 /// The user's name if no claim has one, as in RabbitMQ.
 const UNKNOWN: &str = "unknown";
+/// The claims that always hold scopes. Keycloak's authorization services issue the second.
+const SCOPE_CLAIMS: [&str; 2] = ["scope", "authorization.permissions.scopes"];
 /// More scopes than these would make each check of a permission slow.
 const MOST: usize = 2048;
 
@@ -16,7 +18,9 @@ pub(crate) fn read(settings: &Settings, claims: &Map<String, Value>, until: Syst
     let text = |claim: &String| claims.get(claim).and_then(Value::as_str).filter(|text| !text.is_empty());
     let user = settings.username_claims.iter().find_map(text).unwrap_or(UNKNOWN).to_owned();
     let mut named = Vec::new();
-    for claim in std::iter::once("scope").chain(settings.additional_scopes.iter().map(String::as_str)) {
+    let additional =
+        settings.additional_scopes.iter().map(String::as_str).filter(|claim| !SCOPE_CLAIMS.contains(claim));
+    for claim in SCOPE_CLAIMS.into_iter().chain(additional) {
         // The names of some claims have dots themselves.
         let path: Vec<&str> = if claims.contains_key(claim) { vec![claim] } else { claim.split('.').collect() };
         if let [first, rest @ ..] = path.as_slice()

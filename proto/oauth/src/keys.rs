@@ -1,18 +1,20 @@
-//! The keys that tokens are signed with: a JWK set (RFC 7517), from a file or over HTTPS.
+//! The keys that tokens are signed with: a JWK set (RFC 7517), from a file or over HTTPS, and PEM files.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use jsonwebtoken::jwk::{JwkSet, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use warren_tls::Changes;
 
-use crate::{Source, TokenError};
+use crate::{Settings, Source, TokenError, pem};
 
 /// How often keys are fetched, which bounds how long a withdrawn key is accepted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -43,16 +45,32 @@ enum KeysError {
 /// The signing keys of token issuers.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    source: Origin,
-    known: RwLock<Arc<Vec<Key>>>,
+    files: Files,
+    changes: Changes,
+    web: Option<Web>,
+    /// The keys in the files.
+    local: RwLock<Vec<Key>>,
+    /// The keys that were fetched last.
+    remote: RwLock<Vec<Key>>,
     /// The last attempt to fetch them, and why it failed. Only one is made at a time.
     fetched: Mutex<Option<(Instant, Result<(), KeysError>)>>,
 }
 
+/// The files with keys.
 #[derive(Debug)]
-enum Origin {
-    File(PathBuf, Changes),
-    Web(Web),
+struct Files {
+    set: Option<PathBuf>,
+    pem: BTreeMap<String, PathBuf>,
+}
+
+impl Files {
+    fn read(&self) -> io::Result<Vec<Key>> {
+        let mut keys = self.set.as_deref().map(read).transpose()?.unwrap_or_default();
+        for (id, file) in &self.pem {
+            keys.push(Key { id: Some(id.clone()), algorithm: None, key: pem::read(file)? });
+        }
+        Ok(keys)
+    }
 }
 
 /// Where keys are fetched.
@@ -80,30 +98,31 @@ impl Key {
 }
 
 impl Keys {
-    /// Reads keys that are in a file.
-    pub(crate) fn new(source: &Source, authorities: Option<&Path>) -> io::Result<Self> {
-        let (source, known) = match source {
-            Source::File(file) => {
-                let changes = Changes::of([file.clone()]);
-                (Origin::File(file.clone(), changes), read(file)?)
-            }
-            Source::Url(address) => (Origin::Web(Web::new(address.clone(), false, authorities)?), Vec::new()),
-            Source::Issuer(issuer) => {
-                let address = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-                (Origin::Web(Web::new(address, true, authorities)?), Vec::new())
-            }
+    /// Reads the keys that are in files.
+    pub(crate) fn new(settings: &Settings) -> io::Result<Self> {
+        let web =
+            |address: &String, is_discovery| Web::new(address.clone(), is_discovery, settings.authorities.as_deref());
+        let (set, web) = match &settings.keys {
+            None => (None, None),
+            Some(Source::File(file)) => (Some(file.clone()), None),
+            Some(Source::Url(address)) => (None, Some(web(address, false)?)),
+            Some(Source::Discovery(address)) => (None, Some(web(address, true)?)),
         };
-        Ok(Self { source, known: RwLock::new(Arc::new(known)), fetched: Mutex::default() })
+        let files = Files { set, pem: settings.signing_keys.clone() };
+        let changes = Changes::of(files.set.iter().chain(files.pem.values()).cloned());
+        let local = RwLock::new(files.read()?);
+        Ok(Self { files, changes, web, local, remote: RwLock::default(), fetched: Mutex::default() })
     }
 
     /// The keys that may have signed a token with this key id and algorithm.
     pub(crate) async fn of(&self, id: Option<&str>, algorithm: Algorithm) -> Result<Vec<DecodingKey>, TokenError> {
         let fitting = || -> Vec<DecodingKey> {
-            let known = Arc::clone(&self.known.read().unwrap_or_else(PoisonError::into_inner));
-            known.iter().filter(|key| key.fits(id, algorithm)).map(|key| key.key.clone()).collect()
+            let known = [&self.local, &self.remote].map(|keys| keys.read().unwrap_or_else(PoisonError::into_inner));
+            let known = known.iter().flat_map(|keys| keys.iter());
+            known.filter(|key| key.fits(id, algorithm)).map(|key| key.key.clone()).collect()
         };
         let found = fitting();
-        let Origin::Web(web) = &self.source else {
+        let Some(web) = &self.web else {
             return if found.is_empty() { Err(TokenError::UnknownKey) } else { Ok(found) };
         };
         if !found.is_empty() {
@@ -120,23 +139,24 @@ impl Keys {
 
     /// Reloads the keys when their source changes, until the task is dropped.
     pub(crate) async fn follow(&self) {
-        match &self.source {
-            Origin::File(file, changes) => self.follow_file(file, changes).await,
-            Origin::Web(web) => loop {
-                let pause =
-                    if self.fetch(web, Duration::ZERO).await.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
-                tokio::time::sleep(pause).await;
-            },
+        tokio::join!(self.follow_files(), self.follow_web());
+    }
+
+    async fn follow_web(&self) {
+        let Some(web) = &self.web else { return };
+        loop {
+            let pause = if self.fetch(web, Duration::ZERO).await.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
+            tokio::time::sleep(pause).await;
         }
     }
 
-    async fn follow_file(&self, file: &Path, changes: &Changes) {
+    async fn follow_files(&self) {
         loop {
-            changes.next().await;
-            match read(file) {
+            self.changes.next().await;
+            match self.files.read() {
                 Ok(keys) => {
                     tracing::info!(keys = keys.len(), "reloaded the token signing keys");
-                    self.set(keys);
+                    *self.local.write().unwrap_or_else(PoisonError::into_inner) = keys;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot load the changed token signing keys; keeping the previous keys")
@@ -158,7 +178,7 @@ impl Keys {
         let got = tokio::task::spawn_blocking(move || asked.get())
             .await
             .unwrap_or_else(|error| Err(KeysError::Task(error.to_string())));
-        let result = got.map(|keys| self.set(keys));
+        let result = got.map(|keys| *self.remote.write().unwrap_or_else(PoisonError::into_inner) = keys);
         let before = fetched.as_ref().map(|(_, result)| result);
         match &result {
             Ok(()) if !matches!(before, Some(Ok(()))) => {
@@ -171,10 +191,6 @@ impl Keys {
         }
         *fetched = Some((Instant::now(), result.clone()));
         result
-    }
-
-    fn set(&self, keys: Vec<Key>) {
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
     }
 }
 
@@ -201,7 +217,8 @@ impl Web {
     }
 
     fn text(&self, address: &str) -> Result<String, KeysError> {
-        let failed = |error: ureq::Error| KeysError::Request { url: address.to_owned(), reason: error.to_string() };
+        let failed =
+            |error: ureq::Error| KeysError::Request { url: address.to_owned(), reason: warren_tls::explain(error) };
         let mut response = self.agent.get(address).call().map_err(failed)?;
         let body = response.body_mut().with_config().limit(MAX_SIZE);
         body.read_to_string().map_err(failed)
@@ -216,9 +233,16 @@ fn read(file: &Path) -> io::Result<Vec<Key>> {
 
 /// The keys of a set that can check signatures. Others are for other uses.
 fn parse(text: &str) -> Result<Vec<Key>, KeysError> {
-    let set: JwkSet = serde_json::from_str(text).map_err(|error| KeysError::InvalidSet(error.to_string()))?;
-    let signing = set
-        .keys
+    #[derive(Deserialize)]
+    struct Set {
+        keys: Vec<Value>,
+    }
+
+    let set: Set = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| KeysError::InvalidSet(error.to_string()))?;
+    // RFC 7517 requires that keys of unknown types are skipped.
+    let known: Vec<Jwk> = set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect();
+    let signing = known
         .iter()
         .filter(|key| key.common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature));
     let keys = signing.filter_map(|key| {

@@ -2,12 +2,13 @@
 //! understands them: the user's name, tags and permissions are in the token, and the broker knows
 //! nothing of the user but that.
 //!
-//! - `keys.rs`: the keys that tokens are signed with, from a file or from the issuer
+//! - `keys.rs`: the keys that tokens are signed with, from a file or from the issuer; `pem.rs`: those in PEM files
 //! - `claims.rs`: what a token says about its user; `scopes.rs`: what that lets the user do
 //! - `signatures.rs`: signatures are checked by `ring`
 
 mod claims;
 mod keys;
+mod pem;
 mod scopes;
 mod signatures;
 
@@ -35,16 +36,27 @@ pub enum Source {
     File(PathBuf),
     /// The address of one.
     Url(String),
-    /// The issuer's address, below which its description names the address of the keys (OpenID
-    /// Connect Discovery).
-    Issuer(String),
+    /// The address of a document that names the address of the keys (OpenID Connect Discovery).
+    Discovery(String),
+}
+
+impl Source {
+    /// The standard discovery document of an issuer.
+    #[must_use]
+    pub fn of_issuer(issuer: &str) -> Self {
+        Self::Discovery(format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))
+    }
 }
 
 /// Which tokens are accepted, and how they are read.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where the keys come from.
-    pub keys: Source,
+    /// The JWK set, if there is one.
+    pub keys: Option<Source>,
+    /// Further keys by their ID, as PEM files with a public key or a certificate.
+    pub signing_keys: BTreeMap<String, PathBuf>,
+    /// The names of the accepted signature algorithms; empty accepts all.
+    pub algorithms: Vec<String>,
     /// The file with the authorities that the server of the keys may be signed by; `None` means those
     /// of the system.
     pub authorities: Option<PathBuf>,
@@ -52,8 +64,8 @@ pub struct Settings {
     pub resource_server_id: String,
     /// Whether only tokens whose audience (`aud`) has that name are accepted.
     pub verify_audience: bool,
-    /// Who has to have issued the tokens (`iss`), if it matters.
-    pub issuer: Option<String>,
+    /// The accepted issuers (`iss`); empty accepts any.
+    pub issuers: Vec<String>,
     /// What the scopes for this cluster begin with.
     pub scope_prefix: String,
     /// Claims with further scopes, besides `scope`; a dot leads into an object.
@@ -95,7 +107,7 @@ pub enum TokenError {
     #[error("the token's audience (aud) does not include '{0}'")]
     Audience(String),
     /// Somebody else has issued it.
-    #[error("the token's issuer (iss) is not '{0}'")]
+    #[error("the token's issuer (iss) is not '{0}': to accept another, list it in oauth.additional-issuers")]
     Issuer(String),
     /// It is wrong in another way.
     #[error("the token is not valid: {0}")]
@@ -123,7 +135,7 @@ impl Tokens {
     /// A file cannot be read, or does not have what it should.
     pub fn new(settings: Settings) -> io::Result<Self> {
         signatures::install();
-        let keys = Keys::new(&settings.keys, settings.authorities.as_deref())?;
+        let keys = Keys::new(&settings)?;
         Ok(Self { settings, keys })
     }
 
@@ -139,6 +151,10 @@ impl Tokens {
     pub async fn verify(&self, token: &str) -> Result<Grants, TokenError> {
         let invalid = |error: jsonwebtoken::errors::Error| TokenError::Invalid(error.to_string());
         let header = decode_header(token).map_err(invalid)?;
+        let algorithms = &self.settings.algorithms;
+        if !algorithms.is_empty() && !algorithms.iter().any(|name| name.parse().ok() == Some(header.alg)) {
+            return Err(TokenError::Invalid(format!("its algorithm {:?} is not in oauth.algorithms", header.alg)));
+        }
         let keys = self.keys.of(header.kid.as_deref(), header.alg).await?;
         let mut validation = Validation::new(header.alg);
         let mut required = vec!["exp"];
@@ -148,8 +164,8 @@ impl Tokens {
             validation.set_audience(&[&self.settings.resource_server_id]);
             required.push("aud");
         }
-        if let Some(issuer) = &self.settings.issuer {
-            validation.set_issuer(&[issuer]);
+        if !self.settings.issuers.is_empty() {
+            validation.set_issuer(&self.settings.issuers);
             required.push("iss");
         }
         validation.set_required_spec_claims(&required);
@@ -190,17 +206,15 @@ impl Tokens {
     }
 
     fn told(&self, error: &jsonwebtoken::errors::Error) -> TokenError {
-        let Settings { resource_server_id, issuer, .. } = &self.settings;
+        let Settings { resource_server_id, issuers, .. } = &self.settings;
         match error.kind() {
             ErrorKind::ExpiredSignature => TokenError::Expired,
             ErrorKind::InvalidAudience => TokenError::Audience(resource_server_id.clone()),
             ErrorKind::MissingRequiredClaim(claim) if claim == "aud" => {
                 TokenError::Audience(resource_server_id.clone())
             }
-            ErrorKind::InvalidIssuer => TokenError::Issuer(issuer.clone().unwrap_or_default()),
-            ErrorKind::MissingRequiredClaim(claim) if claim == "iss" => {
-                TokenError::Issuer(issuer.clone().unwrap_or_default())
-            }
+            ErrorKind::InvalidIssuer => TokenError::Issuer(issuers.join("' or '")),
+            ErrorKind::MissingRequiredClaim(claim) if claim == "iss" => TokenError::Issuer(issuers.join("' or '")),
             _ => TokenError::Invalid(error.to_string()),
         }
     }

@@ -61,6 +61,11 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     Ok(Box::new(Verifier { algorithm: *algorithm, key: key.clone() }))
 }
 
+/// Removes the sign byte that issuers written in Java put before a big-endian number. `ring` rejects it.
+fn unsigned(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
+}
+
 impl JwtVerifier for Verifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
@@ -74,7 +79,7 @@ impl signature::Verifier<Vec<u8>> for Verifier {
                 hmac::verify(&hmac::Key::new(algorithm, secret), message, signature)
             }
             (Some(Check::Rsa(parameters)), DecodingKeyKind::RsaModulusExponent { n, e }) => {
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
+                RsaPublicKeyComponents { n: unsigned(n), e: unsigned(e) }.verify(parameters, message, signature)
             }
             (Some(Check::Other(algorithm)), DecodingKeyKind::SecretOrDer(key)) => {
                 UnparsedPublicKey::new(algorithm, key).verify(message, signature)

@@ -45,11 +45,13 @@ fn unsigned(header: &Value, claims: &Value) -> String {
 
 fn settings(keys: Source) -> Settings {
     Settings {
-        keys,
+        keys: Some(keys),
+        signing_keys: BTreeMap::new(),
+        algorithms: Vec::new(),
         authorities: None,
         resource_server_id: "rabbitmq".to_owned(),
         verify_audience: true,
-        issuer: None,
+        issuers: Vec::new(),
         scope_prefix: "rabbitmq.".to_owned(),
         additional_scopes: Vec::new(),
         scope_aliases: BTreeMap::new(),
@@ -107,7 +109,7 @@ async fn a_token_says_who_its_user_is_and_what_it_may_do() {
 #[tokio::test]
 async fn only_valid_tokens_of_known_issuers_are_accepted() {
     let (issuer, stranger) = (Issuer::new("one"), Issuer::new("one"));
-    let tokens = tokens(&[issuer.jwk()], |settings| settings.issuer = Some("me".to_owned()));
+    let tokens = tokens(&[issuer.jwk()], |settings| settings.issuers = vec!["me".to_owned()]);
     let good = |others: Value| {
         issuer.token(&claims(&{
             let mut others = others;
@@ -216,7 +218,7 @@ async fn new_keys_of_the_issuer_are_fetched_when_they_are_used() {
     let (one, two) = (Issuer::new("one"), Issuer::new("two"));
     let keys = Arc::new(std::sync::Mutex::new(vec![one.jwk()]));
     let (address, asked) = serve(Arc::clone(&keys));
-    let tokens = Tokens::new(settings(Source::Issuer(address))).unwrap();
+    let tokens = Tokens::new(settings(Source::of_issuer(&address))).unwrap();
     tokens.verify(&one.token(&claims(&json!({})))).await.unwrap();
     tokens.verify(&one.token(&claims(&json!({})))).await.unwrap();
     assert_eq!(asked.load(Relaxed), 1);
@@ -242,4 +244,55 @@ async fn keys_that_cannot_be_had_are_told() {
         let error = Tokens::new(settings(Source::File(file.path().to_owned()))).unwrap_err().to_string();
         assert!(error.starts_with(&format!("{}: {reason}", file.path().display())), "{error}");
     }
+}
+
+#[tokio::test]
+async fn keycloak_permissions_are_scopes() {
+    let issuer = Issuer::new("one");
+    let permissions =
+        json!([{"rsname": "a", "scopes": ["rabbitmq.write:shop/*", "rabbitmq.tag:monitoring"]}, {"rsname": "b"}]);
+    let token = issuer.token(&claims(&json!({"authorization": {"permissions": permissions}})));
+    let grants = tokens(&[issuer.jwk()], |_| {}).verify(&token).await.unwrap();
+    assert!(grants.may(Permission::Write, "shop", "q") && !grants.may(Permission::Write, "other", "q"));
+    assert!(grants.may(Permission::Read, "other", "q") && grants.tags.contains("monitoring"));
+}
+
+#[tokio::test]
+async fn every_listed_issuer_is_accepted() {
+    let issuer = Issuer::new("one");
+    let listed = ["https://login.microsoftonline.com/t/v2.0", "https://sts.windows.net/t/"];
+    let tokens = tokens(&[issuer.jwk()], |settings| settings.issuers = listed.map(str::to_owned).into());
+    for name in listed {
+        tokens.verify(&issuer.token(&claims(&json!({"iss": name})))).await.unwrap();
+    }
+    let other_tenant = issuer.token(&claims(&json!({"iss": "https://sts.windows.net/u/"})));
+    assert!(matches!(tokens.verify(&other_tenant).await, Err(TokenError::Issuer(_))));
+}
+
+/// The files come from `openssl genrsa 2048` and `openssl pkey -pubout`.
+#[tokio::test]
+async fn rsa_keys_are_read_with_a_sign_byte_and_from_pem_files() {
+    let fixtures = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
+    let private = warren_tls::key(&fixtures.join("rsa.key"), None).unwrap();
+    let key = ring::signature::RsaKeyPair::from_pkcs8(private.secret_der()).unwrap();
+    let text = unsigned(&json!({"alg": "RS256", "kid": "rsa"}), &claims(&json!({"exp": in_seconds(3600)})));
+    let mut signature = vec![0; key.public().modulus_len()];
+    key.sign(&ring::signature::RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signature).unwrap();
+    let token = format!("{text}.{}", b64(signature));
+
+    let public = ring::rsa::PublicKeyComponents::<Vec<u8>>::from(key.public());
+    let signed = json!({"kty": "RSA", "kid": "rsa", "n": b64([&[0][..], &public.n].concat()), "e": b64(&public.e)});
+    let unknown = json!({"kty": "OKP", "crv": "X448", "x": "AA", "alg": 5});
+    tokens(&[unknown, signed], |_| {}).verify(&token).await.unwrap();
+
+    let from_file = |id: &str, algorithm: &str| {
+        tokens(&[], |settings| {
+            settings.keys = None;
+            settings.signing_keys = [(id.to_owned(), fixtures.join("rsa.pem"))].into();
+            settings.algorithms = vec![algorithm.to_owned()];
+        })
+    };
+    from_file("rsa", "RS256").verify(&token).await.unwrap();
+    assert_eq!(from_file("other", "RS256").verify(&token).await, Err(TokenError::UnknownKey));
+    assert!(from_file("rsa", "ES256").verify(&token).await.unwrap_err().to_string().contains("oauth.algorithms"));
 }

@@ -1,8 +1,11 @@
 //! Notices when files change, so that certificates, secrets and keys can be replaced without a restart.
+//!
+//! Contents are compared, because `cp -p`, `rsync` and image layers preserve modification times.
 
-use std::path::PathBuf;
+use std::hash::{DefaultHasher, Hasher};
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// How often to look whether the files have changed.
 const LOOK: Duration = Duration::from_secs(5);
@@ -11,8 +14,8 @@ const LOOK: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Changes {
     files: Vec<PathBuf>,
-    /// When each was last changed; `None` if it was not there.
-    seen: Mutex<Vec<Option<SystemTime>>>,
+    /// The hash of each file; `None` if it could not be read.
+    seen: Mutex<Vec<Option<u64>>>,
 }
 
 impl Changes {
@@ -20,14 +23,14 @@ impl Changes {
     #[must_use]
     pub fn of(files: impl IntoIterator<Item = PathBuf>) -> Self {
         let files = Vec::from_iter(files);
-        let seen = Mutex::new(changed_at(&files));
+        let seen = Mutex::new(hashes(&files));
         Self { files, seen }
     }
 
     /// Waits until one of the files has changed since the call before. Only one task may wait.
     pub async fn next(&self) {
         loop {
-            let now = changed_at(&self.files);
+            let now = hashes(&self.files);
             let seen = std::mem::replace(&mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner), now.clone());
             if now != seen {
                 return;
@@ -37,8 +40,16 @@ impl Changes {
     }
 }
 
-fn changed_at(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
-    files.iter().map(|file| std::fs::metadata(file).and_then(|file| file.modified()).ok()).collect()
+fn hashes(files: &[PathBuf]) -> Vec<Option<u64>> {
+    files.iter().map(|file| hash(file)).collect()
+}
+
+fn hash(file: &Path) -> Option<u64> {
+    // Reading a pipe would block, or consume its contents.
+    let contents = file.is_file().then(|| std::fs::read(file).ok())??;
+    let mut hasher = DefaultHasher::new();
+    hasher.write(&contents);
+    Some(hasher.finish())
 }
 
 #[cfg(test)]

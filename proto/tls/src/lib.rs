@@ -1,40 +1,72 @@
-//! TLS by files: certificates and keys as PEM. Every error names the file.
+//! TLS with certificates and keys from PEM files. Every error names the file.
 //!
-//! - `server.rs`: listeners, whose files are read again when they change
+//! - `server.rs`: listeners, whose files are read again when they change; `verifier.rs`: their clients' certificates
+//! - `keys.rs`: private keys, including encrypted ones
+//! - `certificate.rs`: expiry dates and X.509 v1 certificates
 //! - `https.rs`: HTTP clients, with the feature `https`
 //! - `changes.rs`: notices when files change, also others than those for TLS
 
+mod certificate;
 mod changes;
 #[cfg(feature = "https")]
 mod https;
+mod keys;
 mod server;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+mod verifier;
 
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
-use std::time::SystemTime;
 
 use tokio_rustls::rustls::RootCertStore;
-use tokio_rustls::rustls::pki_types::pem::{Error, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 
+pub use certificate::{verify_tls12_signature, verify_tls13_signature};
 pub use changes::Changes;
 #[cfg(feature = "https")]
 pub use https::https;
-pub use server::{ClientAuthorities, Server, ServerFiles};
+pub use keys::{identity, key};
+pub use server::{ClientAuthorities, Expiry, FileExpiry, Password, Server, ServerSettings};
 
-/// Where Debian, Red Hat, Alpine and their kin keep whom the system trusts.
+/// The system's CA certificates on Debian, Red Hat, Alpine and their derivatives.
 const SYSTEM_AUTHORITIES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+const BINARY_ADVICE: &str = ": convert a PKCS#12 file with `openssl pkcs12`, and a DER file with `openssl x509 -inform \
+    der` or `openssl pkey -inform der`";
 
 /// An error for something that cannot be used as it is.
 pub fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, error)
 }
 
-fn named(path: &Path) -> impl Fn(Error) -> io::Error + '_ {
-    move |error| invalid(format!("{}: {error}", path.display()))
+/// The message of a failed handshake, with the likely cause and the fix where rustls reports only a code.
+///
+/// The codes are found in the text, because HTTP and LDAP clients wrap rustls's errors in opaque types.
+pub fn explain(error: impl Display) -> String {
+    let message = error.to_string();
+    let advice = if message.contains("UnsupportedCertVersion") {
+        "the peer's chain has an X.509 v1 certificate. Reissue it as version 3 with a subject alternative name, for \
+         example with `openssl x509 -req -extfile FILE`"
+    } else if message.contains("UnsupportedSignatureAlgorithm") {
+        "the peer's chain uses an unsupported algorithm, such as P-521 or SHA-1. Reissue it with RSA, P-256, P-384 or \
+         Ed25519 keys and SHA-256 or SHA-384"
+    } else if message.contains("alert: HandshakeFailure") {
+        "the peer may require a client certificate, TLS older than 1.2 or a CBC cipher, or have a P-521 key"
+    } else {
+        return message;
+    };
+    format!("{message} ({advice})")
+}
+
+/// Reads a file without the byte order mark that Windows editors add.
+fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = std::fs::read(path).map_err(|error| invalid(format!("{}: {error}", path.display())))?;
+    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").map(<[u8]>::to_vec).unwrap_or(bytes))
 }
 
 /// All certificates in a file, in order.
@@ -42,30 +74,27 @@ fn named(path: &Path) -> impl Fn(Error) -> io::Error + '_ {
 /// # Errors
 /// If the file cannot be read, or has no certificate.
 pub fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let found: Vec<_> =
-        CertificateDer::pem_file_iter(path).map_err(named(path))?.collect::<Result<_, _>>().map_err(named(path))?;
+    let bytes = read_pem(path)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+    let found = found.map_err(|error| invalid(format!("{}: {error}", path.display())))?;
     if found.is_empty() {
-        return Err(invalid(format!("{} has no certificate", path.display())));
+        let advice = if std::str::from_utf8(&bytes).is_err() { BINARY_ADVICE } else { "" };
+        return Err(invalid(format!("{} has no certificate in PEM format{advice}", path.display())));
     }
     Ok(found)
 }
 
-/// When the first certificate in a file expires.
+/// The public key in a PEM file, or that of its first certificate, as a DER `SubjectPublicKeyInfo`.
 ///
 /// # Errors
-/// If the file cannot be read, or has no certificate that can be parsed.
-pub fn ends(path: &Path) -> io::Result<SystemTime> {
-    let first = certificates(path)?.into_iter().next().unwrap_or_else(|| Vec::new().into());
-    let certificate = Certificate::from_der(&first).map_err(|error| invalid(format!("{}: {error}", path.display())))?;
-    Ok(certificate.tbs_certificate.validity.not_after.to_system_time())
-}
-
-/// The first private key in a file: PKCS#8, PKCS#1 or SEC1.
-///
-/// # Errors
-/// If the file cannot be read, or has no private key.
-pub fn key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_file(path).map_err(named(path))
+/// If the file cannot be read, or has neither.
+pub fn public_key(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = read_pem(path)?;
+    let bare = SubjectPublicKeyInfoDer::from_pem_slice(&bytes).ok().map(|key| key.to_vec());
+    let certified =
+        || Some(certificate::Fields::of(&CertificateDer::from_pem_slice(&bytes).ok()?)?.public_key.to_vec());
+    let missing = || invalid(format!("{} has no PEM section PUBLIC KEY or CERTIFICATE", path.display()));
+    bare.or_else(certified).ok_or_else(missing)
 }
 
 /// The authorities in a file.
@@ -73,15 +102,19 @@ pub fn key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
 /// # Errors
 /// If the file cannot be read, or has no certificate that can be parsed.
 pub fn authorities(path: &Path) -> io::Result<RootCertStore> {
+    root_store(path, certificates(path)?)
+}
+
+fn root_store(path: &Path, certificates: Vec<CertificateDer<'_>>) -> io::Result<RootCertStore> {
     let mut store = RootCertStore::empty();
-    let (taken, _) = store.add_parsable_certificates(certificates(path)?);
+    let (taken, _) = store.add_parsable_certificates(certificates);
     if taken == 0 {
         return Err(invalid(format!("{} has no valid certificate", path.display())));
     }
     Ok(store)
 }
 
-/// The file with those whom the system trusts.
+/// The file with the system's CA certificates.
 ///
 /// # Errors
 /// If the system has none.

@@ -16,11 +16,13 @@ pub(super) fn verifier() -> Tokens {
     let keys = json!({"keys": [{"kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET)}]});
     std::fs::write(file.path(), keys.to_string()).unwrap();
     let settings = Settings {
-        keys: Source::File(file.path().to_owned()),
+        keys: Some(Source::File(file.path().to_owned())),
+        signing_keys: Default::default(),
+        algorithms: Vec::new(),
         authorities: None,
         resource_server_id: "rabbitmq".to_owned(),
         verify_audience: true,
-        issuer: None,
+        issuers: Vec::new(),
         scope_prefix: "rabbitmq.".to_owned(),
         additional_scopes: Vec::new(),
         scope_aliases: Default::default(),

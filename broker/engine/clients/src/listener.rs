@@ -86,6 +86,12 @@ impl Listener {
         self.address
     }
 
+    /// The listener's TLS side, if it has one.
+    #[must_use]
+    pub fn tls(&self) -> Option<&tls::Server> {
+        self.tls.as_deref()
+    }
+
     /// Starts to pass clients to `handler`. `stop` closes the connections, and the task ends after the last of them.
     pub fn spawn(self, clients: Arc<Clients>, handler: Arc<dyn Handler>, stop: CancellationToken) -> JoinHandle<()> {
         let Self { socket, address, tls } = self;
@@ -170,7 +176,7 @@ impl Acceptor {
         let Some(tls) = &self.tls else { return Some((stream.into(), peer)) };
         match timeout(settings.handshake_timeout, tls.accept(stream, peer)).await {
             Ok(Ok(established)) => return Some(established),
-            Ok(Err(error)) => warn!(peer = %address, %error, "TLS handshake failed"),
+            Ok(Err(error)) => warn!(peer = %address, error = %warren_tls::explain(error), "TLS handshake failed"),
             Err(_) => debug!(peer = %address, "the TLS handshake timed out"),
         }
         None

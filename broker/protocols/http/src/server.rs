@@ -78,13 +78,15 @@ impl Server {
         &self.0
     }
 
-    /// Serves clients until the task is dropped. `metrics` is an additional listener for scrapers only.
+    /// Serves clients until the task is dropped. `metrics` is an additional listener for scrapers only, and
+    /// `secured` one at which other machines must always use TLS. It takes half of `max_connections`.
     ///
     /// # Errors
     /// If a listener fails.
     pub async fn serve(
         self,
         listener: TcpListener,
+        secured: Option<TcpListener>,
         metrics: Option<TcpListener>,
         max_connections: usize,
         encryption: Option<Encryption>,
@@ -97,10 +99,18 @@ impl Server {
                 proxies.in_front_of(routes::metrics(api.clone())).into_make_service_with_connect_info::<Caller>();
             axum::serve(connections(listener, SCRAPERS, encryption.clone()), service).await
         };
-        let service = MapRequest::new(proxies.in_front_of(routes::router(api.clone())), routes::normalize_path);
-        let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
+        let max_connections = if secured.is_some() { max_connections.div_ceil(2) } else { max_connections };
+        let managed = async |listener: Option<TcpListener>, encryption: Option<Encryption>| {
+            let Some(listener) = listener else { return std::future::pending().await };
+            let proxies = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref());
+            let service = MapRequest::new(proxies.in_front_of(routes::router(api.clone())), routes::normalize_path);
+            let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
+            axum::serve(connections(listener, max_connections, encryption), service).await
+        };
+        let strict = encryption.clone().map(|encryption| Encryption { admits_plain: false, ..encryption });
         tokio::select! {
-            served = axum::serve(connections(listener, max_connections, encryption.clone()), service) => served,
+            served = managed(Some(listener), encryption.clone()) => served,
+            served = managed(secured, strict) => served,
             served = scraped => served,
         }
     }

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
@@ -65,17 +64,15 @@ pub trait Control: Send + Sync {
     fn forget(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<(), ProposalError>>;
 }
 
-/// A node's certificate.
+/// The certificates of a TLS listener.
 #[derive(Clone, Debug)]
 pub struct Certificate {
-    /// The protocol of the listener that presents it, as RabbitMQ names it.
+    /// The protocol of the listener that presents them, as RabbitMQ names it.
     pub protocol: &'static str,
     /// The listener's address.
     pub address: SocketAddr,
-    /// Its file's path.
-    pub file: String,
-    /// When it expires.
-    pub ends: SystemTime,
+    /// When its chain and the CAs of its clients expire.
+    pub expiry: warren_tls::Expiry,
 }
 
 /// The configuration of the API.

@@ -100,6 +100,19 @@ pub struct NodeStats {
     pub policy_file: Option<bool>,
     /// Time since the process started.
     pub uptime: Duration,
+    /// The certificate files that the node's listeners have loaded.
+    pub certificates: Vec<CertificateExpiry>,
+}
+
+/// When the first of the certificates that a listener has loaded from a file expires.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateExpiry {
+    /// The listener's protocol, as RabbitMQ names it.
+    pub protocol: &'static str,
+    /// The file with the listener's chain, or with the CAs of its clients.
+    pub file: std::path::PathBuf,
+    /// The earliest expiry.
+    pub time: std::time::SystemTime,
 }
 
 /// Returns a node's name, or its ID if the node was deleted from the catalog.

@@ -9,7 +9,7 @@ pub mod testing;
 
 use std::pin::Pin;
 
-pub use cluster::{Cluster, NodeStats, NotServing, node_name};
+pub use cluster::{CertificateExpiry, Cluster, NodeStats, NotServing, node_name};
 pub use peers::PeerError;
 pub use queues::Queues;
 

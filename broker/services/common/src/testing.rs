@@ -268,6 +268,11 @@ impl Cluster for FakeCluster {
             commits: CommitStats { commits: 5, total: 500_000, by_time, ..CommitStats::default() },
             resources: Resources { memory_used: 1, memory_limit: 2, disk_free: 3, disk_free_limit: 4 },
             policy_file: Some(true),
+            certificates: vec![crate::CertificateExpiry {
+                protocol: "https",
+                file: "server.pem".into(),
+                time: std::time::UNIX_EPOCH + Duration::from_secs(2_000_000_000),
+            }],
         }
     }
 }

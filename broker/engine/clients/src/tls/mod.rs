@@ -4,4 +4,4 @@ mod server;
 mod stream;
 mod subject;
 
-pub use server::Server;
+pub use server::{Server, load};

@@ -1,40 +1,62 @@
 //! The server's side of the TLS handshake.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::{ProtocolVersion, ServerConnection};
-use warren_config::{ClientCertificates, LoginFrom, TlsConfig};
-use warren_tls::{ClientAuthorities, ServerFiles};
+use warren_config::{ClientCertificates, LoginFrom, TlsConfig, TlsVersion};
+use warren_tls::{ClientAuthorities, Password, ServerSettings};
 
 use super::{stream, subject};
 use crate::net::{Peer, Socket};
 use crate::report::TlsInfo;
 
+/// Loads the certificate, the key and the CAs for client certificates that a listener's options name.
+///
+/// # Errors
+/// A file is missing or invalid, or key and certificate do not match. The error names the file.
+pub fn load(config: TlsConfig) -> io::Result<warren_tls::Server> {
+    let (Some(certificate), Some(key)) = (config.certificate, config.key) else {
+        return Err(warren_tls::invalid("tls.certificate and tls.key are required"));
+    };
+    let authorities = config.authorities.filter(|_| config.client_certificates != ClientCertificates::Ignored);
+    let required = config.client_certificates == ClientCertificates::Required;
+    let password = config.key_password.map(|password| Password::Text(password.expose().to_owned()));
+    warren_tls::Server::new(ServerSettings {
+        certificate,
+        key,
+        password: config.key_password_file.map(Password::File).or(password),
+        clients: authorities.map(|file| ClientAuthorities { file, required, depth: config.depth }),
+        without_tls12: !config.versions.contains(&TlsVersion::Tls12),
+        without_tls13: !config.versions.contains(&TlsVersion::Tls13),
+        ciphers: config.ciphers,
+        honor_cipher_order: config.honor_cipher_order,
+    })
+}
+
 /// The TLS side of a listener.
 #[derive(Debug)]
 pub struct Server {
-    settings: warren_tls::Server,
+    settings: Arc<warren_tls::Server>,
     login_from: LoginFrom,
+    login_index: usize,
 }
 
 impl Server {
-    /// Loads the certificate, the key and the authorities for client certificates.
+    /// Loads the listener's files.
     ///
     /// # Errors
-    /// A file is missing or invalid, or key and certificate do not match. The error names the file.
+    /// As [`load`].
     pub fn new(config: TlsConfig) -> io::Result<Self> {
-        let (Some(certificate), Some(key)) = (config.certificate, config.key) else {
-            return Err(warren_tls::invalid("tls.certificate and tls.key are required"));
-        };
-        let clients = match config.client_certificates {
-            ClientCertificates::Ignored => None,
-            mode => config
-                .authorities
-                .map(|file| ClientAuthorities { file, required: mode == ClientCertificates::Required }),
-        };
-        let settings = warren_tls::Server::new(ServerFiles { certificate, key, clients })?;
-        Ok(Self { settings, login_from: config.login_from })
+        let (login_from, login_index) = (config.login_from, config.login_index);
+        Ok(Self { settings: Arc::new(load(config)?), login_from, login_index })
+    }
+
+    /// The certificates and protocol settings in use.
+    #[must_use]
+    pub fn settings(&self) -> Arc<warren_tls::Server> {
+        Arc::clone(&self.settings)
     }
 
     /// Performs the TLS handshake, and adds its results to the peer.
@@ -42,7 +64,8 @@ impl Server {
         let stream = self.settings.acceptor().accept(stream).await?;
         let (_, connection) = stream.get_ref();
         let certificate = connection.peer_certificates().and_then(|chain| chain.first());
-        let certificate_user = certificate.and_then(|certificate| subject::user(certificate, self.login_from));
+        let certificate_user =
+            certificate.and_then(|certificate| subject::user(certificate, self.login_from, self.login_index));
         let peer = Peer { tls: Some(negotiated(connection)), certificate_user, ..peer };
         Ok((stream::split(stream), peer))
     }

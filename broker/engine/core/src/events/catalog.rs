@@ -203,14 +203,16 @@ fn json(value: &Json) -> Value {
     }
 }
 
-/// A text as it is, or a URI without its password: a subscriber need not be an administrator.
+/// A text as it is, or a URI without the passwords of its user and its key: a subscriber need not be an administrator.
 fn without_password(said: &str) -> Cow<'_, str> {
-    let found = said.split_once("://").and_then(|(scheme, rest)| {
-        let (login, host) = rest.rsplit_once('@')?;
-        let (user, _) = login.split_once(':')?;
-        Some(format!("{scheme}://{user}@{host}"))
-    });
-    found.map_or(Cow::Borrowed(said), Cow::Owned)
+    let Some((scheme, rest)) = said.split_once("://") else { return Cow::Borrowed(said) };
+    let mut rest = rest.to_owned();
+    if let Some((address, query)) = rest.split_once('?') {
+        let kept: Vec<&str> = query.split('&').filter(|parameter| !parameter.starts_with("password=")).collect();
+        rest = format!("{address}?{}", kept.join("&"));
+    }
+    let login = rest.rsplit_once('@').and_then(|(login, host)| Some((login.split_once(':')?.0, host)));
+    Cow::Owned(login.map_or_else(|| format!("{scheme}://{rest}"), |(user, host)| format!("{scheme}://{user}@{host}")))
 }
 
 /// The events for one change. `among` are all changes of the command, which contain the names of deleted queues.
@@ -315,6 +317,7 @@ mod tests {
         for (said, told) in [
             ("amqp://me:s%40fe@host:5672/a", "amqp://me@host:5672/a"),
             ("amqps://me:un/encoded@host", "amqps://me@host"),
+            ("amqps://host?certfile=/c&password=s@fe&depth=2", "amqps://host?certfile=/c&depth=2"),
             ("amqp://me@host", "amqp://me@host"),
             ("amqp://host:5672/a", "amqp://host:5672/a"),
             ("a:b@c", "a:b@c"),

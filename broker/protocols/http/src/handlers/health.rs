@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use warren_http_client::model::{HealthView, NodeRow};
 use warren_policy::Placement;
 use warren_replication::types::NodeId;
+use warren_tls::FileExpiry;
 
 use crate::auth::User;
 use crate::error::ApiError;
@@ -158,14 +159,21 @@ pub(crate) async fn certificates(
         _ => return Err(ApiError::bad_request("Time unit not recognised, expected days, weeks, months or years")),
     };
     let until = SystemTime::now() + Duration::from_secs(within.min(100_000).saturating_mul(days * 86_400));
-    let expired = api.control.certificates().into_iter().filter(|certificate| certificate.ends < until);
-    let expired: Vec<Value> = expired
-        .map(|certificate| {
-            let ends = certificate.ends.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let expiring = |file: Option<&FileExpiry>| -> (String, Vec<String>) {
+        let times = file.iter().flat_map(|file| &file.times).filter(|time| **time < until);
+        let dates = times.map(|time| date(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()));
+        (file.map(|file| file.file.display().to_string()).unwrap_or_default(), dates.collect())
+    };
+    let listeners = api.control.certificates().into_iter();
+    let expired: Vec<Value> = listeners
+        .filter(|listener| listener.expiry.earliest().any(|(_, time)| time < until))
+        .map(|listener| {
+            let (certfile, chain) = expiring(Some(&listener.expiry.chain));
+            let (cacertfile, authorities) = expiring(listener.expiry.authorities.as_ref());
             json!({
-                "node": api.cluster.name(), "interface": certificate.address.ip().to_string(),
-                "port": certificate.address.port(), "protocol": certificate.protocol, "certfile": certificate.file,
-                "certfile_expires_on": [date(ends)], "cacertfile": "", "cacertfile_expires_on": [],
+                "node": api.cluster.name(), "interface": listener.address.ip().to_string(),
+                "port": listener.address.port(), "protocol": listener.protocol, "certfile": certfile,
+                "certfile_expires_on": chain, "cacertfile": cacertfile, "cacertfile_expires_on": authorities,
             })
         })
         .collect();

@@ -133,7 +133,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, encryption: &Encryption) -> O
     match encryption.server.acceptor().accept(stream).await {
         Ok(stream) => Some((Stream::Encrypted(Box::new(stream)), Caller { is_encrypted: true, ..caller })),
         Err(error) => {
-            tracing::debug!(client = %from, %error, "TLS handshake failed");
+            tracing::debug!(client = %from, error = %warren_tls::explain(error), "TLS handshake failed");
             None
         }
     }

@@ -157,7 +157,7 @@ async fn the_api_is_encrypted_for_those_who_want_it() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-    let files = warren_tls::ServerFiles { certificate: certificate.clone(), key, clients: None };
+    let files = warren_tls::ServerSettings { certificate: certificate.clone(), key, ..Default::default() };
     let server = Arc::new(warren_tls::Server::new(files).unwrap());
     let served = Served::with(Some(Encryption { server, admits_plain: false })).await;
     let ask = |authorities| {

@@ -136,7 +136,7 @@ impl Served {
         let metrics = Arc::clone(&services.metrics);
         metrics.sample().await;
         let api = Server::new(services, settings(), Trust::everybody());
-        tokio::spawn(api.serve(listener, None, 100, encryption));
+        tokio::spawn(api.serve(listener, None, None, 100, encryption));
         Self { cluster, metrics, address }
     }
 

@@ -111,8 +111,18 @@ fn standby(registry: &mut Registry, lag: StandbyLag) {
 }
 
 fn node(registry: &mut Registry, service: &Metrics) {
-    let NodeStats { connections, channels, counters, lease_left, links_up, commits, resources, policy_file, .. } =
-        service.cluster.stats();
+    let NodeStats {
+        connections,
+        channels,
+        counters,
+        lease_left,
+        links_up,
+        commits,
+        resources,
+        policy_file,
+        certificates,
+        ..
+    } = service.cluster.stats();
     gauge(registry, "serving", "1 if the node serves clients", service.cluster.health().is_ok().into());
     gauge(registry, "connections", "Open client connections", connections);
     gauge(registry, "channels", "Open channels", channels);
@@ -143,6 +153,15 @@ fn node(registry: &mut Registry, service: &Metrics) {
             in_force.into(),
         );
     }
+    let expiries = Gauges::default();
+    for certificate in certificates {
+        let labels =
+            vec![("protocol", certificate.protocol.to_owned()), ("file", certificate.file.display().to_string())];
+        let seconds = certificate.time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs();
+        expiries.get_or_create(&labels).set(i64::try_from(seconds).unwrap_or(i64::MAX));
+    }
+    let help = "Unix time at which the first certificate that a listener has loaded from a file expires";
+    registry.register("certificate_expiry_timestamp_seconds", help, expiries);
     let (alive, alarms, leader) = (Gauges::default(), Gauges::default(), Gauges::default());
     for row in service.cluster.nodes() {
         let label = vec![("node", row.name.clone())];
