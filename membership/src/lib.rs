@@ -269,6 +269,7 @@ impl Membership {
     /// The command in a form that all nodes can read, since they may run different versions.
     fn for_cluster_version(&self, command: Command) -> Result<Command, ProposeError> {
         let version = self.state().version();
+        self.state().check_pattern_support(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         match command {
             Command::DeclareQueue(declare) => {
                 let declare = declare.with_compatible_locator();

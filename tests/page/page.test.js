@@ -229,6 +229,8 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   assert.ok((await cluster.api('GET', 'vhosts')).some((vhost) => vhost.name === 'brought'));
   const [download] = await Promise.all([page.waitForEvent('download'), button('Export definitions').click()]);
   assert.match(download.suggestedFilename(), /^definitions-.*\.json$/);
+  await dialog().getByText('RabbitMQ cannot verify argon2').waitFor();
+  await page.keyboard.press('Escape');
 
   await view(page, base(), 'node/node-2');
   await button('Drain…').click();

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde_json::Value;
-use warren_http_client::model::{Imported, Remark};
+use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning, Imported, Remark};
 use warren_replication::plural;
 
 use super::client::{Ask, ClientError, encode};
@@ -58,12 +58,12 @@ fn path(vhost: Option<&String>) -> String {
 }
 
 fn read(file: &Path) -> Result<String, CliError> {
+    if file != Path::new("-") {
+        return warren_config::read_text(file).map_err(CliError::from);
+    }
     let mut text = String::new();
-    let read = match file.to_str() {
-        Some("-") => std::io::stdin().read_to_string(&mut text).map(|_| text),
-        _ => std::fs::read_to_string(file),
-    };
-    read.map_err(CliError::file("read", file))
+    std::io::stdin().read_to_string(&mut text).map_err(CliError::file("read", file))?;
+    Ok(text)
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
@@ -71,6 +71,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     match &args.action {
         Action::Export { file, vhost } => {
             let all: Value = client.get(&path(vhost.as_ref()), &[])?;
+            let warnings: Vec<ExportWarning> = serde_json::from_value(all[EXPORT_WARNINGS].clone()).unwrap_or_default();
+            for warning in warnings {
+                output::complain(&format!("warning: for an import into RabbitMQ: {warning}"));
+            }
             let Some(file) = file else { return output::json(&all).map(|()| ExitCode::SUCCESS) };
             let text = serde_json::to_string_pretty(&all).map_err(|error| CliError::Output(error.into()))?;
             std::fs::write(file, text + "\n").map_err(CliError::file("write", file))?;

@@ -105,8 +105,8 @@ fn print_problems(problems: &Problems) -> Result<(), CliError> {
 fn source(args: &Args) -> Result<(Value, Option<Uri>), CliError> {
     if !args.from.contains("://") {
         let path = Path::new(&args.from);
-        let text = std::fs::read(path).map_err(CliError::file("read", path))?;
-        let definitions = serde_json::from_slice(&text)
+        let text = warren_config::read_text(path)?;
+        let definitions = serde_json::from_str(&text)
             .map_err(|error| CliError::Usage(format!("{}: invalid JSON: {error}", path.display())))?;
         return Ok((definitions, args.from_amqp.clone()));
     }

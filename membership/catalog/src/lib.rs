@@ -82,7 +82,7 @@ pub use limits::{UserLimits, VhostLimits};
 pub use nodes::{Addresses, Node, VOTES_ONLY};
 pub use parameters::{ParameterKey, Parameters};
 pub use partitions::{PartitionCommand, Partitions};
-pub use pattern::{Pattern, PatternError};
+pub use pattern::{Pattern, PatternError, UnsupportedPattern};
 pub use queues::Queue;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};

@@ -64,7 +64,7 @@ fn beginning(pattern: &str) -> Vec<u8> {
     if looks_around(pattern) {
         return Vec::new();
     }
-    // An invalid pattern matches nothing, so it does not matter where it is listed.
+    // A pattern that needs translation is tried on every name.
     let Ok(parsed) = regex_syntax::parse(pattern) else { return Vec::new() };
     if !parsed.properties().look_set_prefix().contains(Look::Start) {
         return Vec::new();

@@ -75,12 +75,18 @@ impl TopicPermissions {
     /// Names the invalid regular expression, and why it is invalid.
     pub fn new(user: &str, vhost: &str, write: &str, read: &str) -> Result<Self, InvalidTopicPermission> {
         let expanded = |verb: Verb, source: &str| {
-            let source = source.replace("{username}", &regex::escape(user)).replace("{vhost}", &regex::escape(vhost));
+            let source =
+                source.replace("{username}", &Pattern::escape(user)).replace("{vhost}", &Pattern::escape(vhost));
             Pattern::check(&source).map_err(|error| InvalidTopicPermission { verb, error })?;
             Ok(Pattern::new(source))
         };
         let patterns = (expanded(Verb::Write, write)?, expanded(Verb::Read, read)?);
         Ok(Self { write: write.to_owned(), read: read.to_owned(), patterns })
+    }
+
+    /// The patterns for writing and reading, with the variables replaced.
+    pub(crate) fn expanded(&self) -> [&Pattern; 2] {
+        [&self.patterns.0, &self.patterns.1]
     }
 
     /// Whether the user may use the routing key. `Configure` is always allowed, as it involves no

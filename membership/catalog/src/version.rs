@@ -21,7 +21,7 @@ use super::unclean::Takeover;
 /// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
 /// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
-/// message groups and partitions, and moves of replicas between nodes.
+/// message groups and partitions, moves of replicas between nodes, and patterns in PCRE syntax.
 pub const VERSION: u32 = 8;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
@@ -95,6 +95,11 @@ impl State {
     /// in the placement of new queues.
     #[must_use]
     pub const fn moves_replicas(&self) -> bool {
+        self.version >= 8
+    }
+
+    /// Whether every node translates patterns in PCRE syntax.
+    pub(super) const fn translates_patterns(&self) -> bool {
         self.version >= 8
     }
 

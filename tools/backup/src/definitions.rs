@@ -69,6 +69,8 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
     }
     // Binding the same again changes nothing.
     lacking.insert("bindings".to_owned(), all["bindings"].take());
+    // It marks the definitions as Warren's own, whose queue types and patterns are imported unchanged.
+    lacking.extend(all.get("explanation").map(|text| ("explanation".to_owned(), text.clone())));
     (lacking.into(), differ)
 }
 

@@ -59,7 +59,9 @@ impl Import<'_> {
     pub fn set_parameters(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
         let mut parameters = self.rows("parameters");
         parameters.retain(|parameter| parameter["component"] != VHOST_LIMITS);
-        let [topics, globals] = ["topic_permissions", "global_parameters"].map(|it| self.rows(it));
+        let [topics, mut globals] = ["topic_permissions", "global_parameters"].map(|it| self.rows(it));
+        // Both clusters run side by side, and federation tells clusters apart by their names.
+        globals.retain(|global| global["name"] != "cluster_name");
         let then = json!({"topic_permissions": topics, "global_parameters": globals, "parameters": parameters});
         self.import(&then, problems)
     }

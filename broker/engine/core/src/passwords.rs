@@ -165,6 +165,11 @@ pub async fn hash(password: String) -> Result<String, HashError> {
     hashed.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }
 
+/// Whether a stored hash belongs to a password. This is not a login, and is not throttled.
+pub async fn is_hash_of(hash: String, password: String) -> bool {
+    tokio::task::spawn_blocking(move || matches_hash(&hash, password.as_bytes())).await.unwrap_or(false)
+}
+
 fn matches_hash(hash: &str, password: &[u8]) -> bool {
     if let Some(matches) = hashes::matches(hash, password) {
         return matches;

@@ -7,9 +7,9 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use warren_catalog::Pattern;
 use warren_definitions::fields::{Field, Kind, optional};
 
 use crate::error::ApiError;
@@ -54,7 +54,7 @@ pub(crate) struct Listing {
 pub(crate) struct Page {
     number: u64,
     size: u64,
-    name: Option<Regex>,
+    name: Option<Pattern>,
 }
 
 /// One node's part of a list whose rows are spread over all nodes.
@@ -113,7 +113,7 @@ impl Listing {
         if let Some(Page { number, size, name }) = &self.page {
             query.append_pair("page", &number.to_string()).append_pair("page_size", &size.to_string());
             if let Some(name) = name {
-                query.append_pair("name", name.as_str()).append_pair("use_regex", "true");
+                query.append_pair("name", name.source()).append_pair("use_regex", "true");
             }
         }
     }
@@ -221,11 +221,11 @@ impl Page {
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid_pagination_parameters", reason));
         }
         let pattern = query.text("name").map(|name| match query.flag("use_regex") {
-            true => name.to_owned(),
-            false => regex::escape(name),
+            true => format!("(?i){name}"),
+            false => format!("(?i){}", Pattern::escape(name)),
         });
-        let name = pattern.map(|pattern| RegexBuilder::new(&pattern).case_insensitive(true).build());
-        Ok(Some(Self { number, size: size.unwrap_or(USUAL), name: name.transpose().map_err(|_| invalid())? }))
+        pattern.as_deref().map(Pattern::check).transpose().map_err(|_| invalid())?;
+        Ok(Some(Self { number, size: size.unwrap_or(USUAL), name: pattern.map(Pattern::new) }))
     }
 
     /// Whether the page's filter matches this row. Consumers are found by their tag and their queue.
@@ -323,6 +323,7 @@ mod tests {
         );
         assert_eq!(page["items"], json!([{"name": "Q1"}]));
         assert_eq!(answer("page=1&name=%5Eq&use_regex=true").await["filtered_count"], 2);
+        assert_eq!(answer("page=1&name=%5E(%3F%3DQ)%5B%5Cw-.%5D&use_regex=true").await["filtered_count"], 2);
     }
 
     /// However rows are spread over the nodes, the pages are the same.

@@ -21,6 +21,8 @@ fn typed(value: &Json) -> Result<Value, InputError> {
         Json::Bool(truth) => Value::Bool(*truth),
         Json::Number(number) => match number.as_i64() {
             Some(whole) => Value::I64(whole),
+            // JavaScript rounds the largest `long` up to 2^63 or slightly above.
+            None if number.is_u64() => Value::I64(i64::MAX),
             None => Value::F64(number.as_f64().unwrap_or_default().to_bits()),
         },
         Json::String(text) => Value::text(text),

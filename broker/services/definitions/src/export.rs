@@ -9,6 +9,9 @@ use warren_service::globals;
 use crate::arguments::to_json;
 use crate::{limits, parameters, permissions, policies};
 
+/// The start of the field `explanation` in all of Warren's exports.
+pub(crate) const EXPORTED_BY: &str = "Exported by Warren";
+
 /// The definitions of the cluster. With a vhost, only those in that vhost, without users.
 #[must_use]
 pub fn export(catalog: &State, configured_name: &str, version: &str, only: Option<&str>) -> Value {
@@ -16,7 +19,7 @@ pub fn export(catalog: &State, configured_name: &str, version: &str, only: Optio
         "rabbit_version": version, "rabbitmq_version": version, "product_name": "RabbitMQ", "product_version": version,
         "rabbitmq_definition_format": if only.is_none() { "cluster" } else { "single_virtual_host" },
         "original_cluster_name": configured_name,
-        "explanation": "Exported by Warren; compatible with RabbitMQ",
+        "explanation": format!("{EXPORTED_BY}; compatible with RabbitMQ"),
     });
     // A policy file may name vhosts that do not exist, but an import would reject such policies.
     let exists = |row: &Value| row["vhost"].as_str().is_some_and(|vhost| catalog.vhost(vhost).is_ok());
@@ -60,11 +63,17 @@ pub fn export(catalog: &State, configured_name: &str, version: &str, only: Optio
     let vhosts = || catalog.vhosts().filter(|(name, _)| only.is_none_or(|only| only == *name));
     let (mut queues, mut exchanges, mut bindings) = (Vec::new(), Vec::new(), Vec::new());
     for (vhost, known) in vhosts() {
+        let has_default_type = Metadata::of(catalog, vhost).default_queue_type.is_some();
         for queue in known.queues.values().filter_map(|id| catalog.queue(*id)).filter(|queue| queue.exclusive.is_none())
         {
+            let mut arguments = to_json(&queue.arguments);
+            // Otherwise RabbitMQ would give the vhost's default type to a queue that is older than that default.
+            if has_default_type && queue.durable && !queue.auto_delete {
+                arguments["x-queue-type"] = queue.kind().name().into();
+            }
             queues.push(json!({
                 "name": queue.name, "vhost": vhost, "durable": queue.durable, "auto_delete": queue.auto_delete,
-                "arguments": to_json(&queue.arguments), "type": queue.kind().name(),
+                "arguments": arguments, "type": queue.kind().name(),
             }));
         }
         for (name, exchange) in known.exchanges.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("amq."))

@@ -20,8 +20,10 @@ pub mod policies;
 mod tests;
 pub mod users;
 pub mod vhosts;
+mod warnings;
 
 pub use error::{ImportError, InputError};
 pub use export::export;
 pub use import::{Import, load, refresh};
 pub use native::attach_native_policies;
+pub use warnings::attach_warnings;

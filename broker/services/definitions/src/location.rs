@@ -56,6 +56,11 @@ impl Locations {
         Self(locations)
     }
 
+    /// The position of the value of any top-level key.
+    pub(crate) fn of_list(&self, key: &str) -> Position {
+        self.0.get(key).and_then(|found| found.first()).copied().unwrap_or((1, 1))
+    }
+
     /// The position of a location, or of the nearest one that exists.
     pub(crate) fn find(&self, location: Location) -> Position {
         let found = self.0.get(location.kind).map(Vec::as_slice).unwrap_or_default();

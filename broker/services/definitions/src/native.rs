@@ -23,14 +23,19 @@ pub fn attach_native_policies(catalog: &State, definitions: &mut Value) {
             definitions["policies"].as_array_mut().into_iter().flatten().find(is_named)
         };
         let Some(Value::Object(row)) = row else { continue };
-        let imported = Body::of(row.clone(), policies::FIELDS)
-            .and_then(|body| policies::read(&policy.vhost, &policy.name, policy.operator, &body));
-        if !imported.is_ok_and(|(imported, _)| imported.for_version(catalog.version()) == *policy)
+        if !is_complete(catalog, policy, row)
             && let Ok(encoded) = postcard::to_stdvec(policy)
         {
             row.insert(NATIVE_POLICY.to_owned(), STANDARD.encode(encoded).into());
         }
     }
+}
+
+/// Whether importing a policy's exported entry would restore all its settings.
+pub(crate) fn is_complete(catalog: &State, policy: &Policy, row: &Map<String, Value>) -> bool {
+    let imported = Body::of(row.clone(), policies::FIELDS)
+        .and_then(|body| policies::read(&policy.vhost, &policy.name, policy.operator, &body));
+    imported.is_ok_and(|(imported, _)| imported.for_version(catalog.version()) == *policy)
 }
 
 /// Reads the native form in a policy's entry, if it has one.

@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 use warren_broker::ports::CatalogAccess;
-use warren_catalog::Command;
+use warren_catalog::{Command, VERSION, Verb};
 use warren_http_client::model::Imported;
+use warren_service::globals;
 use warren_service::testing::FakeCluster;
 
-use crate::{Import, attach_native_policies, export, load};
+use crate::{Import, attach_native_policies, attach_warnings, export, load};
 
 fn broker() -> Value {
     let policy = |name: &str, definition: Value| json!({"vhost": "shop", "name": name, "pattern": "^orders", "apply-to": "queues", "priority": 1, "definition": definition});
@@ -66,7 +67,7 @@ async fn a_rabbitmq_export_round_trips() {
         assert!(notes.iter().any(|note| note.contains(about)), "{about}: {notes:#?}");
     }
     let exported = export(&cluster.catalog(), "fake", "3.13.7", None);
-    // The cluster keeps its own name and version.
+    // The cluster keeps its own version, and without catalog version 2 its name.
     given
         .as_object_mut()
         .unwrap()
@@ -171,5 +172,181 @@ async fn an_export_is_importable_after_a_vhost_was_deleted() {
         let other = FakeCluster::new();
         other.agree(&Command::RaiseVersion { to: version });
         assert_eq!(import(&other, &exported).await.mistakes, []);
+    }
+}
+
+fn upgraded() -> FakeCluster {
+    let cluster = FakeCluster::new();
+    cluster.agree(&Command::RaiseVersion { to: VERSION });
+    cluster
+}
+
+fn assert_notes(report: &Imported, expected: &[&str]) {
+    let notes: Vec<String> = report.notes.iter().map(ToString::to_string).collect();
+    for part in expected {
+        assert!(notes.iter().any(|note| note.contains(part)), "{part}: {notes:#?}");
+    }
+}
+
+fn exported(cluster: &FakeCluster) -> Value {
+    export(&cluster.catalog(), "fake", "3.13.7", None)
+}
+
+/// RabbitMQ 3.10 or 4.2 imports each of these entries.
+#[tokio::test]
+async fn entries_that_rabbitmq_accepts_are_imported_or_skipped_with_a_note() {
+    let cluster = upgraded();
+    let queue = |name: &str, arguments: Value| json!({"name": name, "vhost": "v", "arguments": arguments});
+    let exchange = |name: &str, kind: &str| json!({"name": name, "vhost": "v", "type": kind, "durable": null});
+    let bind = |kind: &str, name: &str| json!({"source": "hash", "vhost": "v", "destination": name, "destination_type": kind, "routing_key": 5});
+    let given = json!({
+        "vhosts": ["v"],
+        "global_parameters": [{"name": "cluster_name", "value": "shop"}, {"name": "internal_cluster_id", "value": "x"}],
+        "queues": [
+            queue("amq.mine", json!({})),
+            {"name": "transient", "vhost": "v", "durable": false, "arguments": {"x-queue-type": "quorum"}},
+            queue("q", json!({"x-queue-leader-locator": "least-leaders", "x-max-length-bytes": 1_u64 << 63})),
+            {"name": "typed", "vhost": "v", "type": "quorum"},
+        ],
+        "exchanges": [
+            exchange("", "direct"), exchange("amq.mine", "topic"), exchange("link", "x-federation-upstream"),
+            exchange("hash", "x-consistent-hash"),
+        ],
+        "bindings": [bind("queue", "q"), bind("exchange", "")],
+        "parameters": [{"component": "federation-upstream", "vhost": "v", "name": "u", "value": {"uri": "amqp://a?locale=en"}}],
+        "Policies": [{"name": "p"}],
+    });
+    let report = load(&cluster, format!("\u{feff}{given}")).await.unwrap();
+    assert_notes(
+        &report,
+        &[
+            "queues[0]: skipped",
+            "queues[1]: skipped",
+            "queues[3]: `type` is ignored",
+            "exchanges[1]: skipped",
+            "exchanges[2]: skipped",
+            "bindings[1]: skipped",
+            "parameters[0]: the URI parameter `locale`",
+            "Policies: ignored",
+        ],
+    );
+    let expected = json!({
+        "queues": [{"name": "q", "arguments": {"x-max-length-bytes": i64::MAX}}, {"name": "typed", "type": "classic"}],
+        "exchanges": [{"name": "hash", "durable": true}],
+        "bindings": [{"destination": "q", "routing_key": "5"}],
+    });
+    assert!(has(&exported(&cluster), &expected), "{:#}", exported(&cluster));
+    assert_eq!(globals::cluster_name(&cluster), "shop");
+    assert_eq!(import(&cluster, &given).await.changes, 0);
+}
+
+#[tokio::test]
+async fn users_are_imported_in_all_of_rabbitmqs_forms() {
+    let cluster = upgraded();
+    let hash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
+    let mut given = json!({"users": [
+        {"name": "old", "administrator": true, "password_hash": format!("{hash}\n"), "hashing_algorithm": "SHA-256"},
+        {"name": "plain", "tags": "", "password": "secret", "password_hash": ""},
+        {"name": "empty", "tags": "", "password": ""},
+        {"name": "unusable", "tags": "", "password_hash": "Z3Vlc3Q="},
+    ]});
+    assert_notes(&import(&cluster, &given).await, &["user 'unusable' has no password"]);
+    let expected = json!({"users": [
+        {"name": "old", "tags": ["administrator"], "password_hash": hash},
+        {"name": "plain", "hashing_algorithm": "warren_argon2id"},
+        {"name": "empty", "password_hash": ""},
+        {"name": "unusable", "password_hash": ""},
+    ]});
+    assert!(has(&exported(&cluster), &expected), "{:#}", exported(&cluster));
+    given["users"][0]["password_hash"] = json!("Z3Vlc3Q=");
+    assert_eq!(import(&cluster, &given).await.changes, 0);
+    given["users"][1]["password"] = json!("changed");
+    assert_eq!(import(&cluster, &given).await.changes, 1);
+}
+
+#[tokio::test]
+async fn patterns_keep_the_meaning_of_the_broker_that_exported_them() {
+    let mut given = json!({
+        "users": [{"name": "u", "tags": []}],
+        "permissions": [{"user": "u", "vhost": "/", "configure": "^{username}", "write": r"^[\w-.]+$", "read": r"^\<a"}],
+        "topic_permissions": [{"user": "u", "vhost": "/", "exchange": "x", "write": r"^\<{username}", "read": ""}],
+    });
+    let old = FakeCluster::new();
+    let error = load(&old, given.to_string()).await.unwrap_err().to_string();
+    assert!(error.contains("permissions[0]: some nodes do not support the pattern"), "{error}");
+
+    let cluster = upgraded();
+    assert_notes(&import(&cluster, &given).await, &["variables only in topic permissions", "is stored as `^<a`"]);
+    let may = |verb, name| cluster.catalog().may("u", "/", verb, name);
+    assert!(may(Verb::Configure, "{username}") && !may(Verb::Configure, "u") && may(Verb::Write, "a-b.c"));
+    assert!(may(Verb::Read, "<a") && !may(Verb::Read, "a"));
+    assert!(cluster.catalog().topic_permissions("u", "/", "x").unwrap().allow(Verb::Write, "<u"));
+
+    given["explanation"] = exported(&cluster)["explanation"].clone();
+    import(&cluster, &given).await;
+    assert!(may(Verb::Read, "a"));
+}
+
+#[tokio::test]
+async fn queues_get_the_default_type_of_their_vhost_unless_a_backup_has_them_as_classic() {
+    let cluster = upgraded();
+    let queue = |name: &str| json!({"name": name, "vhost": "/"});
+    import(&cluster, &json!({"queues": [queue("older")]})).await;
+    let given = json!({
+        "vhosts": [{"name": "/", "default_queue_type": "classic", "metadata": {"default_queue_type": "quorum"}}],
+        "queues": [queue("new"), {"name": "ranked", "vhost": "/", "arguments": {"x-max-priority": 5}}],
+    });
+    assert_notes(&import(&cluster, &given).await, &["queues[1]: a classic queue"]);
+    let types = json!({"queues": [
+        {"name": "new", "type": "quorum"}, {"name": "ranked", "type": "classic"},
+        {"name": "older", "type": "classic", "arguments": {"x-queue-type": "classic"}},
+    ]});
+    let mut saved = exported(&cluster);
+    assert!(has(&saved, &types), "{saved:#}");
+    assert_eq!(import(&cluster, &saved).await.changes, 0);
+    // Earlier releases exported no argument for a classic queue.
+    saved["queues"][1]["arguments"] = json!({});
+    assert_eq!(saved["queues"][1]["name"], "older");
+    let restored = upgraded();
+    import(&restored, &saved).await;
+    assert!(has(&exported(&restored), &types));
+}
+
+#[tokio::test]
+async fn an_export_warns_about_everything_that_rabbitmq_cannot_use() {
+    let cluster = upgraded();
+    let warnings = || {
+        let mut all = exported(&cluster);
+        attach_warnings(&cluster.catalog(), &mut all);
+        all.get("warren_warnings").map(Value::to_string)
+    };
+    let mut portable = broker();
+    portable["policies"][0]["definition"] = json!({"max-length": 1});
+    import(&cluster, &portable).await;
+    assert_eq!(warnings(), None);
+
+    let file =
+        r#"policy = [{ name = "safe", pattern = '\<a', mode = "mirror", mirror = { replicas = 3, min-in-sync = 2 } }]"#;
+    let policies = warren_policy_file::parse(std::path::Path::new("p.toml"), file.to_owned()).unwrap().policies;
+    cluster.agree(&Command::ApplyPolicies { revision: 100, policies });
+    cluster.agree(&Command::PutUser { name: "own".into(), password_hash: "$argon2id$x".into(), tags: [].into() });
+    let own = json!({
+        "policies": [{"vhost": "/", "name": "traced", "pattern": "^t", "definition": {"trace": true}}],
+        "queues": [{"vhost": "/", "name": "grouped", "arguments": {"x-message-groups": true}}],
+        "exchanges": [{"vhost": "/", "name": "dice", "type": "x-random"}],
+    });
+    import(&cluster, &own).await;
+    let warnings = warnings().unwrap();
+    for part in [
+        "user 'own'",
+        "rabbitmqctl change_password",
+        "reads it differently",
+        "rejects `ha-` keys",
+        "min-in-sync",
+        "policy key `trace`",
+        "argument `x-message-groups`",
+        "enable rabbitmq_random_exchange",
+    ] {
+        assert!(warnings.contains(part), "{part}: {warnings}");
     }
 }

@@ -15,7 +15,7 @@ pub const FIELDS: &[Field] = &[
 ];
 
 /// RabbitMQ's value for a default queue type that was not set.
-const UNDEFINED: &str = "undefined";
+pub(crate) const UNDEFINED: &str = "undefined";
 
 /// The metadata in a body, completed with what was set before. As in RabbitMQ, description and tags
 /// are cleared if the body lacks them.

@@ -46,7 +46,7 @@ pub(super) struct Upstream {
     exchange: Option<String>,
     #[serde(default)]
     queue: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "json::prefetch")]
     prefetch_count: Option<u16>,
     #[serde(default)]
     reconnect_delay: Option<f64>,

@@ -1,7 +1,7 @@
 //! Converts the JSON of parameters to AMQP values.
 
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldArray, FieldTable, Value};
@@ -19,6 +19,19 @@ pub(super) enum OneOrMany {
     One(String),
     /// A list.
     Many(Vec<String>),
+}
+
+/// Reads a prefetch count. RabbitMQ accepts numbers that AMQP cannot carry; they count as the largest that it can.
+pub(super) fn prefetch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {
+    Ok(Option::<u64>::deserialize(deserializer)?.map(|count| u16::try_from(count).unwrap_or(u16::MAX)))
+}
+
+/// Reads an object. RabbitMQ exports an empty one as an empty list.
+pub(super) fn object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map<String, Json>, D::Error> {
+    match Json::deserialize(deserializer)? {
+        Json::Array(items) if items.is_empty() => Ok(Map::new()),
+        other => Map::deserialize(other).map_err(serde::de::Error::custom),
+    }
 }
 
 /// Reads the URIs of the option `key`. A URI without a path means the virtual host

@@ -43,7 +43,7 @@ pub use connector::{Connector, OwnBroker};
 pub use error::{LinkError, ParameterError, PlanError};
 pub use federation::UPSTREAM;
 pub use link::{Ended, run as run_link};
-pub use parameters::{COMPONENTS, authorize, check, unowned_across_vhosts};
+pub use parameters::{COMPONENTS, authorize, check, ignored_uri_parameters, unowned_across_vhosts};
 pub use plan::{Authority, From, Kind, LinkKey, LinkPlan, Origin, To};
 pub use shovel::COMPONENT as SHOVEL;
 pub use state::{Condition, LinkState, Snapshot};

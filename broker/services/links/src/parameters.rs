@@ -1,7 +1,7 @@
 //! The runtime parameters that define links: whether a value is valid, and whether a user may set it.
 
 use serde_json::Value as Json;
-use warren_amqp::uri::Uri;
+use warren_amqp::uri::{Uri, unknown_parameters};
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::OperationError;
 use warren_broker::owned::Owned;
@@ -29,11 +29,22 @@ pub fn check(cluster: &str, key: &ParameterKey, value: &Json) -> Result<(), Para
         federation::UPSTREAM_SET => federation::check_set(value)?,
         other => return Err(ParameterError::UnknownComponent(other.to_owned())),
     }
+    for parameter in ignored_uri_parameters(value) {
+        tracing::warn!(vhost = key.vhost, name = key.name, parameter, "ignoring an unknown parameter in a link's URI");
+    }
     Ok(())
 }
 
+/// The names of the query parameters in a link's URIs that have no effect. RabbitMQ ignores them, too.
+#[must_use]
+pub fn ignored_uri_parameters(value: &Json) -> Vec<String> {
+    let options =
+        settings_of(value).iter().flat_map(|settings| ["src-uri", "dest-uri", "uri"].map(|key| &settings[key]));
+    options.flat_map(settings_of).filter_map(Json::as_str).flat_map(unknown_parameters).collect()
+}
+
 pub(super) fn shovel_plan(cluster: &str, key: &ParameterKey, value: &Json) -> Result<LinkPlan, PlanError> {
-    let definition = serde_json::from_value(value.clone())?;
+    let definition = shovel::Definition::read(value.clone())?;
     shovel::plan(cluster, &key.vhost, &key.name, Origin::Parameter, definition)
 }
 

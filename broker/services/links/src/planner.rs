@@ -163,7 +163,7 @@ fn shovel_of(here: Here<'_>, queue: &str, text: &str) -> Result<LinkPlan, PlanEr
             object.insert("dest-queue".to_owned(), queue.into());
         }
     }
-    let read = serde_json::from_value(value)?;
+    let read = shovel::Definition::read(value)?;
     shovel::plan(here.cluster, here.vhost, queue, Origin::Policy, read)
 }
 

@@ -27,50 +27,45 @@ const RECONNECT: u64 = 1;
 /// The shortest `src-delete-after-duration`: a shorter one counts as this.
 const MIN_LIFETIME: Duration = Duration::from_secs(15);
 
-/// The value of a `shovel` parameter, with RabbitMQ's key names. Keys for AMQP 1.0 are rejected
-/// as unknown.
+/// The value of a `shovel` parameter, with RabbitMQ's key names. Read it with [`Definition::read`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Definition {
-    #[serde(default)]
-    src_protocol: Option<String>,
     src_uri: OneOrMany,
     #[serde(default)]
     src_queue: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "json::object")]
     src_queue_args: Map<String, Json>,
     #[serde(default)]
     src_exchange: Option<String>,
     #[serde(default)]
     src_exchange_key: Option<String>,
-    #[serde(default, alias = "prefetch-count")]
+    #[serde(default, deserialize_with = "json::prefetch")]
     src_prefetch_count: Option<u16>,
-    #[serde(default, alias = "delete-after")]
-    src_delete_after: Option<Json>,
-    #[serde(default, alias = "delete-after-duration")]
-    src_delete_after_duration: Option<f64>,
     #[serde(default)]
+    src_delete_after: Option<Json>,
+    #[serde(default)]
+    src_delete_after_duration: Option<f64>,
+    #[serde(default, deserialize_with = "json::object")]
     src_consumer_args: Map<String, Json>,
     #[serde(default)]
     src_consumer_name: Option<String>,
     #[serde(default)]
     src_predeclared: bool,
-    #[serde(default)]
-    dest_protocol: Option<String>,
     dest_uri: OneOrMany,
     #[serde(default)]
     dest_queue: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "json::object")]
     dest_queue_args: Map<String, Json>,
     #[serde(default)]
     dest_exchange: Option<String>,
     #[serde(default)]
     dest_exchange_key: Option<String>,
-    #[serde(default, alias = "add-forward-headers")]
+    #[serde(default)]
     dest_add_forward_headers: bool,
-    #[serde(default, alias = "add-timestamp-header")]
+    #[serde(default)]
     dest_add_timestamp_header: bool,
-    #[serde(default, alias = "publish-properties")]
+    #[serde(default, deserialize_with = "json::object")]
     dest_publish_properties: Map<String, Json>,
     #[serde(default)]
     dest_predeclared: bool,
@@ -78,6 +73,40 @@ pub(super) struct Definition {
     ack_mode: Option<String>,
     #[serde(default)]
     reconnect_delay: Option<f64>,
+}
+
+/// The keys of RabbitMQ 3.6 with their current names, which take precedence.
+const OLD_KEYS: [(&str, &str); 6] = [
+    ("prefetch-count", "src-prefetch-count"),
+    ("delete-after", "src-delete-after"),
+    ("delete-after-duration", "src-delete-after-duration"),
+    ("add-forward-headers", "dest-add-forward-headers"),
+    ("add-timestamp-header", "dest-add-timestamp-header"),
+    ("publish-properties", "dest-publish-properties"),
+];
+
+impl Definition {
+    /// Reads the value of a parameter.
+    pub(super) fn read(mut value: Json) -> Result<Self, PlanError> {
+        if let Json::Object(keys) = &mut value {
+            // The protocols come first, because the keys of other protocols are unknown.
+            for key in ["src-protocol", "dest-protocol"] {
+                let protocol: Option<String> = serde_json::from_value(keys.remove(key).unwrap_or_default())?;
+                // A URI without a host already connects within the process.
+                if let Some(other) = protocol.filter(|name| name != "amqp091" && name != "local") {
+                    return Err(PlanError::Protocol(key, other));
+                }
+            }
+            for (old, current) in OLD_KEYS {
+                if let Some(setting) = keys.remove(old) {
+                    keys.entry(current).or_insert(setting);
+                }
+            }
+            // RabbitMQ 4.2 uses this key to protect the shovels that its plugins create.
+            keys.retain(|key, setting| key != "internal" || *setting != false);
+        }
+        Ok(serde_json::from_value(value)?)
+    }
 }
 
 /// The plan of a shovel.
@@ -92,15 +121,6 @@ pub(super) fn plan(
     definition: Definition,
 ) -> Result<LinkPlan, PlanError> {
     let given = definition;
-    for (key, protocol) in [("src-protocol", &given.src_protocol), ("dest-protocol", &given.dest_protocol)] {
-        match protocol.as_deref() {
-            // A URI without a host already connects within the process.
-            None | Some("amqp091" | "local") => {}
-            Some(other) => {
-                return Err(PlanError::Protocol(key, other.to_owned()));
-            }
-        }
-    }
     let source = SourcePlan {
         uris: json::uris("src-uri", &given.src_uri, DEFAULT_VHOST)?,
         from: match (&given.src_queue, &given.src_exchange) {
@@ -291,8 +311,19 @@ mod tests {
     use super::*;
 
     fn read(value: Json) -> Result<LinkPlan, PlanError> {
-        let definition = serde_json::from_value(value)?;
+        let definition = Definition::read(value)?;
         plan("here", "v", "s", Origin::Parameter, definition)
+    }
+
+    #[test]
+    fn rabbitmqs_spellings_are_accepted() {
+        let plan = read(json!({
+            "src-uri": "amqp://a?locale=en", "src-queue": "q", "dest-uri": "amqp://b", "internal": false,
+            "src-queue-args": [], "dest-publish-properties": [], "prefetch-count": 5, "src-prefetch-count": 100_000,
+        }));
+        assert_eq!(plan.unwrap().source.prefetch, u16::MAX);
+        let amqp10 = read(json!({"src-protocol": "amqp10", "src-uri": "amqp://a", "src-address": "q"}));
+        assert!(matches!(amqp10, Err(PlanError::Protocol("src-protocol", _))));
     }
 
     #[test]

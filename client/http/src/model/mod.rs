@@ -132,6 +132,33 @@ pub struct Imported {
     pub notes: Vec<Remark>,
 }
 
+/// The field of exported definitions that lists [`ExportWarning`]s. It is absent if there are none.
+pub const EXPORT_WARNINGS: &str = "warren_warnings";
+
+/// Something in exported definitions that RabbitMQ rejects, ignores or reads differently.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportWarning {
+    /// The affected objects, such as `user 'alice'`; at most 100.
+    pub objects: Vec<String>,
+    /// How many objects are affected.
+    pub count: usize,
+    /// The effect in RabbitMQ.
+    pub problem: String,
+    /// What to do about it.
+    pub fix: String,
+}
+
+impl std::fmt::Display for ExportWarning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        const NAMED: usize = 3;
+        f.write_str(&self.objects[..self.objects.len().min(NAMED)].join(", "))?;
+        if self.count > NAMED {
+            write!(f, " and {} more", self.count - NAMED)?;
+        }
+        write!(f, ": {}. {}.", self.problem, self.fix)
+    }
+}
+
 /// A remark about one place in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remark {

@@ -11,11 +11,28 @@ const scope = () =>
   who.vhost ? `virtual host ${who.vhost}` : 'the whole cluster, including users and their password hashes';
 
 async function download() {
-  const text = JSON.stringify(await get(where()), null, 2);
+  const definitions = await get(where());
+  const text = JSON.stringify(definitions, null, 2);
   const url = URL.createObjectURL(new Blob([text], { type: 'application/json' }));
   const name = `definitions${who.vhost && `-${who.vhost.replace(/\W+/g, '_')}`}-${new Date().toISOString().slice(0, 10)}.json`;
   h('a', { href: url, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(url), 10000);
+  if (definitions.warren_warnings) warn(definitions.warren_warnings);
+}
+
+/** Lists the exported objects that RabbitMQ cannot use. @param {any[]} warnings */
+function warn(warnings) {
+  const objects = (/** @type {any} */ one) =>
+    one.objects.slice(0, 3).join(', ') + (one.count > 3 ? ` and ${one.count - 3} more` : '');
+  dialog.ask({
+    title: 'Before you import this file into RabbitMQ',
+    wide: true,
+    about: h(
+      'ul',
+      null,
+      warnings.map((one) => h('li', null, h('code', null, objects(one)), `: ${one.problem}. ${one.fix}.`)),
+    ),
+  });
 }
 
 /** @param {string} title @param {any[]} remarks */

@@ -27,7 +27,12 @@ pub(crate) const HOW: &[Field] = &[
 
 fn exported(api: &Api, only: Option<&str>, uri: &Uri) -> Response {
     let name = globals::cluster_name(&*api.cluster);
-    let all = warren_definitions::export(&api.cluster.catalog(), &name, api.cluster.rabbitmq_version(), only);
+    let all = {
+        let catalog = api.cluster.catalog();
+        let mut all = warren_definitions::export(&catalog, &name, api.cluster.rabbitmq_version(), only);
+        warren_definitions::attach_warnings(&catalog, &mut all);
+        all
+    };
     let mut answer = document(all.to_string().into_bytes());
     let query = Query::parse(uri.query());
     // Characters that would end the quoted text in the header are left out.

@@ -1,0 +1,138 @@
+//! Imports virtual hosts, users and permissions.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+use warren_broker::hashes::{self, ForeignHashError};
+use warren_broker::passwords;
+use warren_broker::vhosts::Metadata;
+use warren_catalog::{Command, TopicPermissions};
+
+use super::{EntryError, Import, NAMED};
+use crate::error::InputError;
+use crate::fields::{Body, Field, Kind, required};
+use crate::location::Location;
+use crate::{limits, permissions, users, vhosts};
+
+const PERMISSION: &[Field] = &[required("user", Kind::Text, "")];
+const USER: &[Field] = &[NAMED, required("tags", Kind::Texts, "")];
+
+impl Import {
+    pub(super) fn virtual_host(&mut self, mut row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        // Since RabbitMQ 3.11 the metadata of a vhost is in an object of its own. RabbitMQ reads the default queue
+        // type only from there.
+        if let Some(Value::Object(metadata)) = row.remove("metadata") {
+            for (key, value) in metadata {
+                let is_type = key == "default_queue_type" && value.is_string() && value != vhosts::UNDEFINED;
+                if is_type || !row.contains_key(&key) {
+                    row.insert(key, value);
+                }
+            }
+        }
+        let limits = row.remove("limits");
+        let body = Body::of(row, &[&[NAMED], vhosts::FIELDS].concat())?;
+        let name = body.text("name").ok_or_else(|| InputError::MissingFields(vec!["name"]))?.to_owned();
+        let metadata = vhosts::read(&body, &Metadata::of(&self.trial, &name))?;
+        let is_new = self.trial.vhost(&name).is_err();
+        self.stage(location, Command::PutVhost { name: name.clone() });
+        if is_new || metadata != Metadata::of(&self.trial, &name) {
+            self.next_phase();
+            self.stage(location, metadata.keep(&name));
+        }
+        if let Some(Value::Object(wanted)) = limits {
+            self.limits.push((location, name, wanted));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn user(&mut self, mut row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        // The form of RabbitMQ 2, which all later versions still read.
+        if let Some(is_administrator) = row.get("administrator").and_then(Value::as_bool) {
+            row.entry("tags").or_insert(json!(if is_administrator { "administrator" } else { "" }));
+        }
+        let body = Body::of(row, &[USER, users::FIELDS].concat())?;
+        let name = body.text_or_empty("name").to_owned();
+        let password_hash = self.password_hash(&name, &body, location).await?;
+        let tags: BTreeSet<String> = body.texts("tags").unwrap_or_default().into_iter().collect();
+        let known = self.trial.user(&name);
+        let is_same = known.is_some_and(|user| user.password_hash == password_hash && user.tags == tags);
+        let before = known.map(|user| user.limits).unwrap_or_default();
+        if !is_same {
+            self.stage(location, Command::PutUser { name: name.clone(), password_hash, tags });
+        }
+        let mut limits = before;
+        limits::amend_user(&body.object("limits"), &mut limits)?;
+        if limits != before {
+            self.next_phase();
+            self.stage(location, Command::LimitUser { name, limits });
+        }
+        Ok(())
+    }
+
+    /// The hash to store for a user. It is empty if the user cannot log in with a password.
+    async fn password_hash(&mut self, user: &str, body: &Body, location: Location) -> Result<String, EntryError> {
+        let current = self.trial.user(user).map(|user| user.password_hash.clone()).unwrap_or_default();
+        // Erlang's decoder skips white space, such as the line breaks that `base64` writes.
+        let given: String = body.text_or_empty("password_hash").split_whitespace().collect();
+        if let Some(password) = body.text("password").filter(|password| given.is_empty() && !password.is_empty()) {
+            // A new salt would turn every import into a change of the password.
+            return match passwords::is_hash_of(current.clone(), password.to_owned()).await {
+                true => Ok(current),
+                false => passwords::hash(password.to_owned()).await.map_err(EntryError::value),
+            };
+        }
+        // Hand-written files name the algorithm as `sha256` or `SHA-256`.
+        let algorithm =
+            body.text("hashing_algorithm").map(|name| match name.to_lowercase().replace('-', "").as_str() {
+                short @ ("sha256" | "sha512" | "md5") => format!("rabbit_password_hashing_{short}"),
+                _ => name.to_owned(),
+            });
+        match hashes::keep(&given, algorithm.as_deref()) {
+            // RabbitMQ stores such a hash, although no password matches it.
+            Err(error @ ForeignHashError::Malformed(_)) => {
+                let result = if current.is_empty() { "has no password" } else { "keeps its current password" };
+                self.note(location, format!("{error}: user '{user}' {result}"));
+                Ok(current)
+            }
+            kept => kept.map_err(EntryError::value),
+        }
+    }
+
+    pub(super) fn permissions(&mut self, mut row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        let verbs = ["configure", "write", "read"];
+        let mut sources = verbs.iter().filter_map(|verb| row.get(*verb)?.as_str());
+        if sources.any(|source| source.contains("{username}") || source.contains("{vhost}")) {
+            self.note(location, "as in RabbitMQ, {username} and {vhost} are variables only in topic permissions");
+        }
+        for verb in verbs {
+            self.respell(row.get_mut(verb), location);
+        }
+        let (vhost, body) = (self.vhost(&row)?, Body::of(row, PERMISSION)?);
+        let (user, permissions) = (body.text_or_empty("user").to_owned(), permissions::read(&body)?);
+        let known = self.trial.user(&user).and_then(|user| user.permissions.get(&vhost));
+        if known != Some(&permissions) {
+            self.stage(location, Command::SetPermissions { user, vhost, permissions });
+        }
+        Ok(())
+    }
+
+    pub(super) fn topic_permissions(
+        &mut self,
+        mut row: Map<String, Value>,
+        location: Location,
+    ) -> Result<(), EntryError> {
+        for verb in ["write", "read"] {
+            self.respell(row.get_mut(verb), location);
+        }
+        let (vhost, body) = (self.vhost(&row)?, Body::of(row, &[PERMISSION, permissions::TOPIC_FIELDS].concat())?);
+        let user = body.text_or_empty("user").to_owned();
+        let (write, read) = (body.text_or_empty("write"), body.text_or_empty("read"));
+        let permissions = TopicPermissions::new(&user, &vhost, write, read).map_err(EntryError::value)?;
+        let exchange = body.text_or_empty("exchange").to_owned();
+        let known = self.trial.user(&user).and_then(|user| user.topics.get(&vhost)?.get(&exchange));
+        if known != Some(&permissions) {
+            self.stage(location, Command::SetTopicPermissions { user, vhost, exchange, permissions });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,348 @@
+//! Turns definitions into commands for the catalog. They are tried on a copy of the catalog first:
+//! this finds all errors in one pass, by the catalog's own rules, before anything is changed.
+//!
+//! An entry that RabbitMQ skips is skipped here too, with a note, so that the same file starts both brokers.
+
+mod access;
+mod settings;
+mod topology;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use serde_json::{Map, Value, json};
+use tokio::task::JoinSet;
+use warren_broker::events;
+use warren_catalog::{Command, DeclareExchange, DeclareQueue, Owner, PartitionCommand, Pattern, Refusal, State};
+use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
+use warren_policy::Policy;
+use warren_service::Cluster;
+
+use crate::error::{ImportError, InputError};
+use crate::export::EXPORTED_BY;
+use crate::fields::{Field, Kind, required};
+use crate::limits;
+use crate::location::{Location, Locations};
+use settings::is_operators;
+
+/// How many changes are proposed concurrently.
+const MAX_IN_FLIGHT: usize = 256;
+
+/// The lists in a file, in the order in which they are imported.
+const KINDS: [&str; 10] = [
+    "global_parameters",
+    "vhosts",
+    "users",
+    "permissions",
+    "topic_permissions",
+    "policies",
+    "exchanges",
+    "queues",
+    "bindings",
+    // Parameters come last, because shovels and federation start to work immediately.
+    "parameters",
+];
+
+const NAMED: Field = required("name", Kind::Text, "its name");
+/// Policies by vhost, name, and whether they are operator policies.
+type PolicySet = BTreeMap<(String, String, bool), Policy>;
+
+fn policy_set(catalog: &State) -> PolicySet {
+    let key = |policy: &Policy| (policy.vhost.clone(), policy.name.clone(), policy.operator);
+    catalog.policies().iter().map(|policy| (key(policy), policy.clone())).collect()
+}
+
+/// An error in one entry of a file. It is reported with the entry's location.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error(transparent)]
+    Input(#[from] InputError),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("virtual host '{0}' does not exist")]
+    UnknownVhost(String),
+    #[error("invalid `owner`: {0}")]
+    Owner(serde_json::Error),
+    /// A password, pattern or link was rejected by the component that owns its format.
+    #[error("{0}")]
+    Value(Box<dyn Error + Send + Sync>),
+}
+
+impl EntryError {
+    fn value(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        Self::Value(error.into())
+    }
+}
+
+/// Imports a file unless it has errors, as a new cluster does at its first start.
+///
+/// # Errors
+/// The file has errors, or the catalog is unavailable.
+pub async fn load(cluster: &dyn Cluster, text: String) -> Result<Imported, ImportError> {
+    let import = Import::prepare(cluster, text, None).await?;
+    import.check()?;
+    import.apply(cluster, events::BROKER).await
+}
+
+/// Definitions that were validated against a copy of the catalog, and are ready to be applied.
+pub struct Import {
+    locations: Locations,
+    /// The commands for the cluster, in phases. Within a phase their order does not matter.
+    phases: Vec<Vec<Command>>,
+    report: Imported,
+    trial: State,
+    policies: PolicySet,
+    /// The owner as whom queues and exchanges are declared.
+    owner: Owner,
+    cluster: String,
+    only: Option<String>,
+    /// Warren exported the file, so its patterns and queue types mean what they mean here.
+    is_own_export: bool,
+    /// Limits of vhosts. They come last, so that they do not keep out what is imported.
+    limits: Vec<(Location, String, Map<String, Value>)>,
+}
+
+impl Import {
+    /// Parses definitions and tries them. With `only`, everything is imported into that vhost.
+    ///
+    /// # Errors
+    /// The text is not a JSON object.
+    pub async fn prepare(cluster: &dyn Cluster, text: String, only: Option<&str>) -> Result<Self, ImportError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let parsed: Value = serde_json::from_str(text).map_err(|error| ImportError::NotJson(error.to_string()))?;
+        let Value::Object(mut all) = parsed else { return Err(ImportError::NotJson("expected an object".to_owned())) };
+        let trial = cluster.catalog().clone();
+        let policies = policy_set(&trial);
+        let owner = Owner { process: cluster.process(), connection: 0 };
+        let mut plan = Self {
+            locations: Locations::of(text),
+            phases: Vec::new(),
+            report: Imported::default(),
+            trial,
+            policies,
+            owner,
+            cluster: cluster.configured_name().to_owned(),
+            only: only.map(str::to_owned),
+            is_own_export: all.get("explanation").and_then(Value::as_str).is_some_and(|by| by.starts_with(EXPORTED_BY)),
+            limits: Vec::new(),
+        };
+        // RabbitMQ exports operator policies among the parameters.
+        let operators: Vec<(usize, Map<String, Value>)> = match all.get("parameters") {
+            Some(Value::Array(rows)) => {
+                let objects =
+                    rows.iter().enumerate().filter_map(|(index, row)| Some((index, row.as_object()?.clone())));
+                objects.filter(|(_, row)| is_operators(row)).collect()
+            }
+            _ => Vec::new(),
+        };
+        for kind in KINDS {
+            if only.is_some()
+                && ["global_parameters", "vhosts", "users", "permissions", "topic_permissions"].contains(&kind)
+            {
+                continue;
+            }
+            plan.phases.push(Vec::new());
+            let rows = match all.remove(kind) {
+                None | Some(Value::Null) => Vec::new(),
+                Some(Value::Array(rows)) => rows,
+                Some(_) => {
+                    plan.reject(Location { kind, index: None }, "expected a list");
+                    continue;
+                }
+            };
+            for (index, row) in rows.into_iter().enumerate() {
+                let location = Location { kind, index: Some(index) };
+                let row = if kind == "vhosts" && row.is_string() { json!({"name": row}) } else { row };
+                let Value::Object(row) = row else {
+                    plan.reject(location, "expected an object");
+                    continue;
+                };
+                if let Err(error) = plan.entry(kind, row, location).await {
+                    plan.reject(location, &error.to_string());
+                }
+            }
+            if kind == "policies" {
+                for (index, row) in &operators {
+                    let location = Location { kind: "parameters", index: Some(*index) };
+                    if let Err(error) = plan.operators_policy(row, location) {
+                        plan.reject(location, &error.to_string());
+                    }
+                }
+                plan.put_policies(cluster);
+            }
+        }
+        plan.note_unknown_lists(&all);
+        plan.next_phase();
+        for (location, vhost, wanted) in std::mem::take(&mut plan.limits) {
+            if let Err(error) = plan.limit(&vhost, &wanted, location) {
+                plan.reject(location, &error.to_string());
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Checks that all entries are valid.
+    ///
+    /// # Errors
+    /// [`ImportError::Invalid`] with every invalid entry.
+    pub fn check(&self) -> Result<(), ImportError> {
+        if self.report.mistakes.is_empty() { Ok(()) } else { Err(ImportError::Invalid(self.report.mistakes.clone())) }
+    }
+
+    /// The invalid entries, and notes on settings that have another meaning in Warren.
+    #[must_use]
+    pub fn report(&self) -> &Imported {
+        &self.report
+    }
+
+    fn note(&mut self, location: Location, says: impl Into<String>) {
+        let (line, column) = self.locations.find(location);
+        self.report.notes.push(Remark { line, column, path: location.to_string(), says: says.into() });
+    }
+
+    /// Reports lists of objects under an unknown key, which is probably misspelled.
+    fn note_unknown_lists(&mut self, rest: &Map<String, Value>) {
+        let is_known = |key: &str| KINDS.contains(&key) || [EXPORT_WARNINGS, "limits"].contains(&key);
+        for (key, _) in rest.iter().filter(|(key, value)| !is_known(key) && value[0].is_object()) {
+            let (line, column) = self.locations.of_list(key);
+            let says = format!("ignored: expected one of {}", KINDS.join(", "));
+            self.report.notes.push(Remark { line, column, path: key.clone(), says });
+        }
+    }
+
+    /// Gives a pattern in RabbitMQ's file the spelling that has RabbitMQ's meaning here.
+    fn respell(&mut self, pattern: Option<&mut Value>, location: Location) {
+        // Private-use characters stand in for the variables of topic permissions, which must not be escaped.
+        const VARIABLES: [(&str, &str); 2] = [("{username}", "\u{e000}"), ("{vhost}", "\u{e001}")];
+        let Some(Value::String(source)) = pattern.filter(|_| !self.is_own_export) else { return };
+        let variables = || VARIABLES.into_iter().filter(|_| location.kind == "topic_permissions");
+        let masked = variables().fold(source.clone(), |text, (variable, mask)| text.replace(variable, mask));
+        if let Some(respelled) = Pattern::respell(&masked) {
+            let respelled = variables().fold(respelled, |text, (variable, mask)| text.replace(mask, variable));
+            self.note(
+                location,
+                format!("the pattern `{source}` is stored as `{respelled}` to keep RabbitMQ's meaning"),
+            );
+            *source = respelled;
+        }
+    }
+
+    fn reject(&mut self, location: Location, reason: &str) {
+        let (line, column) = self.locations.find(location);
+        self.report.mistakes.push(Remark { line, column, path: location.to_string(), says: reason.to_owned() });
+    }
+
+    /// Applies a command to the copy of the catalog, and keeps it for the cluster if it changes
+    /// anything. An existing object with other properties is left unchanged.
+    fn stage(&mut self, location: Location, command: Command) {
+        if let Err(error) = self.trial.check_pattern_support(&command) {
+            return self.reject(location, &error.to_string());
+        }
+        let (result, changes) = self.trial.apply(&command);
+        match result {
+            Ok(_) if changes.is_empty() => {}
+            Ok(_) => {
+                if let Some(phase) = self.phases.last_mut() {
+                    phase.push(command);
+                }
+            }
+            Err(refusal @ Refusal::Inequivalent(_)) => {
+                self.note(location, format!("already exists and is left unchanged: {refusal}"));
+            }
+            Err(refusal) => self.reject(location, &refusal.to_string()),
+        }
+    }
+
+    /// The vhost that a row belongs to.
+    fn vhost(&self, row: &Map<String, Value>) -> Result<String, EntryError> {
+        let vhost = match &self.only {
+            Some(only) => only.clone(),
+            None => match row.get("vhost") {
+                Some(Value::String(vhost)) => vhost.clone(),
+                _ => return Err(InputError::MissingFields(vec!["vhost"]).into()),
+            },
+        };
+        match self.trial.vhost(&vhost) {
+            Ok(_) => Ok(vhost),
+            Err(_) => Err(EntryError::UnknownVhost(vhost)),
+        }
+    }
+
+    async fn entry(&mut self, kind: &str, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        match kind {
+            "global_parameters" => self.global_parameter(row, location)?,
+            "vhosts" => self.virtual_host(row, location)?,
+            "users" => self.user(row, location).await?,
+            "permissions" => self.permissions(row, location)?,
+            "topic_permissions" => self.topic_permissions(row, location)?,
+            "policies" => self.policy(row, false, location)?,
+            "exchanges" => self.exchange(row, location)?,
+            "queues" => self.queue(row, location)?,
+            "bindings" => self.binding(row, location)?,
+            "parameters" => self.parameter(row, location)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn limit(&mut self, vhost: &str, wanted: &Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        let before = self.trial.vhost(vhost)?.limits;
+        let mut limits = before;
+        limits::amend_vhost(wanted, &mut limits)?;
+        if limits != before {
+            self.stage(location, Command::LimitVhost { name: vhost.to_owned(), limits });
+        }
+        Ok(())
+    }
+
+    /// Begins a phase for commands that depend on earlier ones.
+    fn next_phase(&mut self) {
+        self.phases.push(Vec::new());
+    }
+
+    /// Applies the valid entries to the cluster, and counts the changes.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or something has changed since the definitions were tried.
+    pub async fn apply(self, cluster: &dyn Cluster, by: &str) -> Result<Imported, ImportError> {
+        let mut report = self.report;
+        for phase in self.phases {
+            let mut waiting = JoinSet::new();
+            for command in phase {
+                if waiting.len() >= MAX_IN_FLIGHT
+                    && let Some(Ok(result)) = waiting.join_next().await
+                {
+                    result?;
+                }
+                report.changes += 1;
+                waiting.spawn(cluster.propose(by, refresh(cluster, command)));
+            }
+            while let Some(result) = waiting.join_next().await {
+                if let Ok(result) = result {
+                    result?;
+                }
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// Updates the parts of a command that depend on when and where it is proposed.
+pub fn refresh(cluster: &dyn Cluster, command: Command) -> Command {
+    let owner = Owner { process: cluster.process(), connection: 0 };
+    match command {
+        Command::DeclareQueue(declare) => {
+            Command::DeclareQueue(DeclareQueue { owner, live: cluster.live(), ..declare })
+        }
+        Command::DeclareExchange(declare) => {
+            Command::DeclareExchange(DeclareExchange { owner, live: cluster.live(), ..declare })
+        }
+        Command::Partitions(PartitionCommand::Add { vhost, name, count, .. }) => {
+            Command::Partitions(PartitionCommand::Add { vhost, name, count, live: cluster.live() })
+        }
+        Command::ApplyPolicies { policies, .. } => {
+            Command::ApplyPolicies { revision: cluster.catalog().policies().revision() + 1, policies }
+        }
+        other => other,
+    }
+}

@@ -1,0 +1,124 @@
+//! Imports policies and parameters.
+
+use serde_json::{Map, Value};
+use warren_broker::authorization::Principal;
+use warren_broker::owned::Owned;
+use warren_catalog::{Command, ParameterKey};
+use warren_policy::Policy;
+use warren_service::{Cluster, globals};
+
+use super::{EntryError, Import, NAMED, policy_set};
+use crate::fields::{Body, Field, Kind, required};
+use crate::location::Location;
+use crate::{native, notes, parameters, policies};
+
+const PARAMETER: &[Field] = &[required("component", Kind::Text, ""), NAMED, required("value", Kind::Any, "")];
+const GLOBAL: &[Field] = &[NAMED, required("value", Kind::Any, "")];
+const CLUSTER_NAME: &[Field] = &[required("value", Kind::Text, "")];
+
+pub(super) fn is_operators(parameter: &Map<String, Value>) -> bool {
+    parameter.get("component").is_some_and(|component| component == policies::OPERATORS)
+}
+
+impl Import {
+    pub(super) fn global_parameter(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        let body = Body::of(row.clone(), GLOBAL)?;
+        let (name, value) = (body.text_or_empty("name"), body.any("value"));
+        if name == globals::CLUSTER_NAME {
+            let is_empty = Body::of(row, CLUSTER_NAME)?.text_or_empty("value").is_empty();
+            if is_empty || globals::all(&self.trial, &self.cluster).get(name) == Some(&value) {
+                return Ok(());
+            }
+        }
+        match name {
+            // Every cluster has its own.
+            globals::CLUSTER_ID => {}
+            _ if self.trial.version() < 2 => {
+                self.note(location, "skipped: requires all nodes to run this version of Warren")
+            }
+            _ => self.stage(location, Command::SetParameter { key: globals::key(name), value: value.to_string() }),
+        }
+        Ok(())
+    }
+
+    pub(super) fn policy(
+        &mut self,
+        mut row: Map<String, Value>,
+        operator: bool,
+        location: Location,
+    ) -> Result<(), EntryError> {
+        let vhost = self.vhost(&row)?;
+        let native = native::read(&row)?;
+        self.respell(row.get_mut("pattern"), location);
+        self.respell(row.get_mut("definition").and_then(|keys| keys.get_mut("federation-upstream-pattern")), location);
+        let body = Body::of(row, &[&[NAMED], policies::FIELDS].concat())?;
+        let name = body.text_or_empty("name").to_owned();
+        if let Some(policy) = native {
+            // Like all policies of a policy file, it has no parameter with its written form.
+            self.policies.insert((vhost.clone(), name.clone(), operator), Policy { vhost, name, operator, ..policy });
+            return Ok(());
+        }
+        let (policy, written) = policies::read(&vhost, &name, operator, &body)?;
+        if let Ok(definition) = serde_json::from_value(body.any("definition")) {
+            for (key, meaning) in notes::of_policy(&definition, &policy) {
+                self.note(location, format!("`{key}`: {meaning}"));
+            }
+        }
+        let named = (vhost.clone(), name.clone(), operator);
+        if self.policies.get(&named).is_some_and(|known| policies::exports_as(&self.trial, known, &written)) {
+            return Ok(());
+        }
+        self.policies.insert(named, policy);
+        let key = policies::key(&vhost, &name, operator);
+        let value = Value::Object(written).to_string();
+        if self.trial.parameters().get(&key) != Some(value.as_str()) {
+            self.stage(location, Command::SetParameter { key, value });
+        }
+        Ok(())
+    }
+
+    /// Replaces the whole set of policies, if it has changed.
+    pub(super) fn put_policies(&mut self, cluster: &dyn Cluster) {
+        if self.policies != policy_set(&self.trial) {
+            let revision = cluster.catalog().policies().revision() + 1;
+            let policies = self.policies.values().cloned().collect();
+            self.stage(Location { kind: "policies", index: None }, Command::ApplyPolicies { revision, policies });
+        }
+    }
+
+    /// Reads a parameter that holds an operator policy.
+    pub(super) fn operators_policy(&mut self, row: &Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        let mut policy = row.get("value").and_then(Value::as_object).cloned().unwrap_or_default();
+        for key in ["name", "vhost"] {
+            policy.insert(key.to_owned(), row.get(key).cloned().unwrap_or_default());
+        }
+        self.policy(policy, true, location)
+    }
+
+    pub(super) fn parameter(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        if is_operators(&row) {
+            return Ok(());
+        }
+        let owner = row.get("owner").cloned().map(serde_json::from_value::<Principal>).transpose();
+        let owner = owner.map_err(EntryError::Owner)?;
+        let (vhost, body) = (self.vhost(&row)?, Body::of(row, PARAMETER)?);
+        let (component, value) = (body.text_or_empty("component"), body.any("value"));
+        if component == parameters::VHOST_LIMITS {
+            self.limits.push((location, vhost, value.as_object().cloned().unwrap_or_default()));
+            return Ok(());
+        }
+        let key = ParameterKey { component: component.to_owned(), vhost, name: body.text_or_empty("name").to_owned() };
+        warren_links::check(&self.cluster, &key, &value).map_err(EntryError::value)?;
+        for name in warren_links::ignored_uri_parameters(&value) {
+            self.note(location, format!("the URI parameter `{name}` has no effect, as in RabbitMQ"));
+        }
+        // An unchanged link keeps its owner. A new one without an owner is the operator's, like the file.
+        let current = self.trial.parameters().get(&key).map(Owned::parse).filter(|current| current.value == value);
+        let owner = owner.or_else(|| current.map_or(Some(Principal::Operator), |current| current.owner));
+        let value = Owned { owner, value }.to_stored(&self.trial);
+        if self.trial.parameters().get(&key) != Some(value.as_str()) {
+            self.stage(location, Command::SetParameter { key, value });
+        }
+        Ok(())
+    }
+}
