@@ -34,8 +34,8 @@ pub use log::{Console, Level, LogConfig, LogFormat};
 pub use network::{InvalidNetwork, Network};
 pub use oauth::OauthConfig;
 pub use options::{
-    AlarmConfig, AmqpConfig, Config, Dialect, HttpConfig, MembershipConfig, NodeConfig,
-    PeerConfig, PolicyConfig, ReplicationConfig,
+    AlarmConfig, AmqpConfig, Config, Dialect, HttpConfig, MembershipConfig, NodeConfig, PeerConfig, PolicyConfig,
+    ReplicationConfig,
 };
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};

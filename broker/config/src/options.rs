@@ -1,6 +1,5 @@
 //! The sections and options of the configuration, with their defaults.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

@@ -110,8 +110,9 @@ pub(super) fn tls_servers(
     amqp: &[Listener],
     https: Option<&Encryption>,
 ) -> Vec<(&'static str, Arc<warren_tls::Server>)> {
-    let amqp = amqp.iter().filter_map(Listener::tls).map(|server| (SECURED, server.settings()));
-    amqp.chain(https.map(|https| (HTTPS, Arc::clone(&https.server)))).collect()
+    // All AMQP listeners with TLS load the same files.
+    let amqp = amqp.iter().find_map(Listener::tls).map(|server| (SECURED, server.settings()));
+    amqp.into_iter().chain(https.map(|https| (HTTPS, Arc::clone(&https.server)))).collect()
 }
 
 /// The checker of access tokens, if the configuration says where their keys are.

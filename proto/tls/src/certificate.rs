@@ -94,6 +94,19 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Appends the intermediate certificates that a chain lacks, as Erlang does with its `cacertfile`.
+pub(crate) fn complete(chain: &mut Vec<CertificateDer<'static>>, mut candidates: Vec<CertificateDer<'static>>) {
+    candidates.retain(|candidate| !chain.contains(candidate));
+    while let Some(last) = chain.last().and_then(|last| Fields::of(last)).filter(|last| !last.is_self_issued()) {
+        let parsed = candidates.iter().enumerate().filter_map(|(index, der)| Some((index, Fields::of(der)?)));
+        let issuers = parsed.filter(|(_, fields)| fields.subject == last.issuer);
+        // Clients have the root themselves, and a renewed CA may be listed beside its predecessor.
+        let best = issuers.max_by_key(|(_, fields)| (fields.is_self_issued(), fields.expiry()));
+        let Some((index, _)) = best.filter(|(_, fields)| !fields.is_self_issued()) else { return };
+        chain.push(candidates.swap_remove(index));
+    }
+}
+
 /// Verifies a signature with the contents of a `SubjectPublicKeyInfo`.
 fn verifies(
     public_key: &[u8],

@@ -32,7 +32,7 @@ enum KeyError {
     #[error("has a damaged private key")]
     Damaged,
     #[error(
-        "has an encrypted key, but no password is set: set key-password or key-password-file (`password` in a URI), or \
+        "has an encrypted key, but no password is set: set key-password or key-password-file of the listener (`password` in rabbitmq.conf and URIs), or \
          decrypt the key with `openssl pkey -in KEY -out NEW`"
     )]
     NoPassword,

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ServerConfig, SupportedCipherSuite};
 
-use crate::certificate::Fields;
+use crate::certificate::{Fields, complete};
 use crate::verifier::ClientVerifier;
 use crate::{Changes, certificates, identity, invalid, read_pem, root_store};
 
@@ -25,6 +25,8 @@ pub struct ServerSettings {
     pub certificate: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
+    /// A file with CA certificates. If it is readable, it supplies the intermediates for a lone certificate.
+    pub issuers: Option<PathBuf>,
     /// The password of the key, if it is encrypted.
     pub password: Option<Password>,
     /// The CAs of client certificates, if clients are asked for one.
@@ -123,6 +125,7 @@ impl Server {
     pub fn new(settings: ServerSettings) -> io::Result<Self> {
         let mut files = vec![settings.certificate.clone(), settings.key.clone()];
         files.extend(settings.clients.as_ref().map(|clients| clients.file.clone()));
+        files.extend(settings.issuers.clone());
         if let Some(Password::File(file)) = &settings.password {
             files.push(file.clone());
         }
@@ -160,7 +163,10 @@ impl Server {
 
 fn load(settings: &ServerSettings) -> io::Result<(Arc<ServerConfig>, Expiry)> {
     let password = settings.password.as_ref().map(Password::read).transpose()?;
-    let identity = identity(&settings.certificate, &settings.key, password.as_deref())?;
+    let mut identity = identity(&settings.certificate, &settings.key, password.as_deref())?;
+    if let (1, Some(file)) = (identity.cert.len(), &settings.issuers) {
+        complete(&mut identity.cert, certificates(file).unwrap_or_default());
+    }
     let mut expiry = Expiry { chain: FileExpiry::of(&settings.certificate, &identity.cert), authorities: None };
 
     let mut provider = provider(&settings.ciphers)?;

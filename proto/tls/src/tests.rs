@@ -167,6 +167,18 @@ async fn versions_and_cipher_suites_are_restricted() {
     assert!(negotiate(for_rsa, &[&TLS12]).await.unwrap_err().starts_with("no enabled cipher suite fits"));
 }
 
+#[tokio::test]
+async fn a_lone_certificate_gets_its_intermediate_from_the_ca_file() {
+    let lone = tempfile::NamedTempFile::new().unwrap();
+    let chain = std::fs::read_to_string(fixture("deep.pem")).unwrap();
+    std::fs::write(lone.path(), chain.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap()).unwrap();
+    for (issuers, is_trusted) in [("root.pem", false), ("deep.pem", true)] {
+        let files = settings(lone.path().to_str().unwrap(), "leaf.key");
+        let server = Server::new(ServerSettings { issuers: Some(fixture(issuers)), ..files }).unwrap();
+        assert_eq!(handshake(&server, &fixture("root.pem"), &[&TLS13], None).await.is_ok(), is_trusted);
+    }
+}
+
 #[test]
 fn expiry_covers_intermediates_and_client_authorities() {
     let clients = Some(ClientAuthorities { file: fixture("root.pem"), required: false, depth: None });

@@ -19,8 +19,12 @@ pub(crate) fn problems(config: &Config) -> Vec<Problem> {
     expect(auth.cache_ttl <= Period::secs(86_400), "auth.cache-ttl", "expected at most 24h");
     let intervals = Period::secs(1)..=Period::secs(86_400);
     expect(intervals.contains(&auth.recheck_interval), "auth.recheck-interval", "expected 1s to 24h");
-    let has_keys = oauth.jwks_file.is_some() || oauth.jwks_url.is_some() || oauth.issuer.is_some();
-    let reason = "the backend oauth needs oauth.jwks-file, oauth.jwks-url or oauth.issuer";
+    let has_keys = oauth.jwks_file.is_some()
+        || oauth.jwks_url.is_some()
+        || oauth.issuer.is_some()
+        || oauth.discovery_url.is_some()
+        || !oauth.signing_keys.is_empty();
+    let reason = "the backend oauth needs oauth.jwks-file, oauth.jwks-url, oauth.issuer or oauth.signing-keys";
     expect(has_keys || !auth.uses(Backend::Oauth), "auth.backends", reason);
     if auth.uses(Backend::Ldap) {
         expect(!auth_ldap.servers.is_empty(), "auth.backends", "the backend ldap needs auth-ldap.servers");

@@ -75,8 +75,12 @@ pub(super) fn ip_address(t: &mut Translation<'_>, entry: &Entry) -> Option<IpAdd
 
 fn http(t: &mut Translation<'_>) {
     let mut listen = SocketAddr::new(ANY_IPV4, 15672);
-    for prefix in ["management.listener", "management.tcp"] {
-        take_address(t, prefix, &mut listen);
+    let is_legacy_tls = super::tls::has_legacy_listener(t);
+    let mut has_plain = !is_legacy_tls && take_address(t, "management.listener", &mut listen);
+    has_plain |= take_address(t, "management.tcp", &mut listen);
+    // With only a TLS listener, RabbitMQ serves no plain HTTP. Warren keeps it for local commands.
+    if !has_plain && (is_legacy_tls || t.has("management.ssl")) {
+        listen.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     t.set_default("http.listen", listen);
     // RabbitMQ has no unauthenticated metrics on the management port.
@@ -97,7 +101,7 @@ fn http(t: &mut Translation<'_>) {
 }
 
 /// Applies `PREFIX.ip` and `PREFIX.port`. Returns whether either is set.
-fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> bool {
+pub(super) fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> bool {
     let (ip, port) = (t.take(&format!("{prefix}.ip")), t.take(&format!("{prefix}.port")));
     address.set_ip(ip.as_ref().and_then(|ip| ip_address(t, ip)).unwrap_or(address.ip()));
     address.set_port(port.as_ref().and_then(|port| t.number(port)).unwrap_or(address.port()));

@@ -1,5 +1,260 @@
-//! Maps the keys of the TLS options.
+//! Maps the keys of the TLS options, for AMQP and for the management API.
 
-use super::translation::Translation;
+use std::net::{Ipv4Addr, SocketAddr};
 
-pub(super) fn translate(_: &mut Translation<'_>) {}
+use super::listeners::take_address;
+use super::translation::{Entry, Translation};
+use crate::{CIPHER_SUITES, ClientCertificates, LoginFrom, TlsVersion};
+
+/// Erlang's options that have no counterpart, because Warren has no renegotiation, no finite-field Diffie-Hellman and
+/// no such caches or pools.
+const WITHOUT_EFFECT: &str = "backlog bypass_pem_cache client_renegotiation compress dh dhfile honor_ecc_order \
+    idle_timeout inactivity_timeout log_alert log_level max_keepalive request_timeout secure_renegotiate \
+    shutdown_timeout";
+
+pub(super) fn translate(t: &mut Translation<'_>) {
+    if let Some(entry) = t.take("ssl_options") {
+        t.choice(&entry, &[("none", ()), ("", ())]);
+    }
+    listener(t, "ssl_options", "tls");
+    login(t);
+    management(t);
+    if let Some(entry) = t.take("ssl_handshake_timeout") {
+        t.warn(&entry, "handshake_timeout also limits the TLS handshake");
+    }
+    if let Some(entry) = t.take("ssl_allow_poodle_attack") {
+        t.ignore(&entry);
+    }
+    if let Some((_, entry)) = t.take_all("prometheus.ssl").first() {
+        let fix = "remove prometheus.ssl.* and set management.ssl.*: the Prometheus port then also accepts HTTPS";
+        t.refuse(entry, format!("metrics cannot have a certificate of their own; {fix}"));
+    }
+}
+
+/// Whether the management API has a TLS listener in the form of RabbitMQ 3.7.
+pub(super) fn has_legacy_listener(t: &Translation<'_>) -> bool {
+    t.entries.get("management.listener.ssl").is_some_and(|entry| entry.value == "true")
+}
+
+fn management(t: &mut Translation<'_>) {
+    let (address_prefix, prefix, port) = match has_legacy_listener(t) {
+        true => ("management.listener", "management.listener.ssl_opts", 15672),
+        false => ("management.ssl", "management.ssl", 15671),
+    };
+    let switch = if has_legacy_listener(t) { t.take("management.listener.ssl") } else { None };
+    let first = t.entries.values().find(|entry| entry.key.starts_with("management.ssl.")).cloned();
+    let Some(origin) = switch.or(first) else { return };
+    let mut address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    take_address(t, address_prefix, &mut address);
+    t.set("http.tls-listen", address, &origin);
+    // RabbitMQ's plain management and Prometheus listeners are independent of this one.
+    t.set("http.admit-without-tls", true, &origin);
+    if t.get("http.listen") == Some(SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()))) {
+        t.set("http.listen", SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), &origin);
+    }
+    listener(t, prefix, "http");
+    listener(t, "management.ssl.ssl_opts", "http");
+}
+
+/// Maps Erlang's TLS options below `prefix` to a native section.
+fn listener(t: &mut Translation<'_>, prefix: &str, section: &str) {
+    let option = |name: &str| format!("{section}.{name}");
+    let take = |t: &mut Translation<'_>, name: &str| t.take(&format!("{prefix}.{name}"));
+    if let Some(entry) = take(t, "certfile") {
+        t.set(&option("certificate"), entry.path(), &entry);
+        // Erlang looks for the key in the certificate's file unless `keyfile` is set.
+        t.set(&option("key"), entry.path(), &entry);
+    }
+    for (name, native) in [("keyfile", "key"), ("cacertfile", "authorities")] {
+        if let Some(entry) = take(t, name) {
+            t.set(&option(native), entry.path(), &entry);
+        }
+    }
+    if let Some(entry) = take(t, "password")
+        && let Some(password) = t.secret(&entry)
+    {
+        t.set(&option("key-password"), password, &entry);
+    }
+    if let Some(entry) = take(t, "depth")
+        && let Some(depth) = t.number::<u8>(&entry)
+    {
+        t.set(&option("depth"), depth, &entry);
+    }
+    if let Some(entry) = take(t, "honor_cipher_order")
+        && let Some(is_on) = t.boolean(&entry)
+    {
+        t.set(&option("honor-cipher-order"), is_on, &entry);
+    }
+    let (verify, requirement) = (take(t, "verify"), take(t, "fail_if_no_peer_cert"));
+    if let Some((mode, entry)) = client_certificates(t, verify, requirement) {
+        t.set(&option("client-certificates"), mode, &entry);
+    }
+    supported(t, &format!("{prefix}.versions"), &option("versions"), "tlsv1.2 and tlsv1.3", |name| match name {
+        "tlsv1.2" => Some(TlsVersion::Tls12),
+        "tlsv1.3" => Some(TlsVersion::Tls13),
+        _ => None,
+    });
+    supported(t, &format!("{prefix}.ciphers"), &option("ciphers"), "ECDHE with AES-GCM or ChaCha20", |name| {
+        CIPHER_SUITES.into_iter().find(|(iana, openssl)| name == *iana || name == *openssl).map(|(iana, _)| iana)
+    });
+    if let Some(entry) = take(t, "crl_check").filter(|entry| entry.value != "false") {
+        t.refuse(&entry, "revocation lists are not supported; use short-lived certificates, or delete their users");
+    }
+    if let Some(entry) = take(t, "reuse_sessions").filter(|entry| entry.value != "true") {
+        t.warn(&entry, "session resumption cannot be disabled; sessions end when the certificates are reloaded");
+    }
+    for name in WITHOUT_EFFECT.split_whitespace() {
+        if let Some(entry) = take(t, name) {
+            t.ignore(&entry);
+        }
+    }
+}
+
+fn client_certificates(
+    t: &mut Translation<'_>,
+    verify: Option<Entry>,
+    requirement: Option<Entry>,
+) -> Option<(ClientCertificates, Entry)> {
+    let is_required = requirement.as_ref().and_then(|entry| t.boolean(entry));
+    let choices = [("verify_peer", true), ("verify_none", false)];
+    if let Some(entry) = verify.filter(|entry| t.choice(entry, &choices) == Some(true)) {
+        // Certificates are required by default since Erlang 26.
+        let mode = if is_required == Some(false) { ClientCertificates::Optional } else { ClientCertificates::Required };
+        return Some((mode, entry));
+    }
+    if let Some(entry) = requirement.filter(|_| is_required == Some(true)) {
+        t.warn(&entry, "as in RabbitMQ, clients are not asked for a certificate unless verify is verify_peer");
+    }
+    None
+}
+
+/// Sets a list to the supported ones among the values below `key`. That only narrows what clients may negotiate.
+fn supported<T: serde::Serialize>(
+    t: &mut Translation<'_>,
+    key: &str,
+    option: &str,
+    known: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) {
+    let listed = t.take_all(key);
+    let Some((_, first)) = listed.first() else { return };
+    let names = || listed.iter().map(|(_, entry)| entry.value.as_str());
+    let values: Vec<T> = names().filter_map(&parse).collect();
+    let others = names().filter(|name| parse(name).is_none()).collect::<Vec<_>>().join(", ");
+    if values.is_empty() {
+        return t.refuse(first, format!("none of {others} is supported; Warren has {known}"));
+    }
+    if !others.is_empty() {
+        t.warn(first, format!("clients cannot use {others}; Warren has {known}"));
+    }
+    t.set(option, values, first);
+}
+
+/// Maps the source of the user name for `EXTERNAL` logins.
+fn login(t: &mut Translation<'_>) {
+    let (kind, index) = (t.take("ssl_cert_login_san_type"), t.take("ssl_cert_login_san_index"));
+    let Some(entry) = t.take("ssl_cert_login_from") else { return };
+    let choices = [
+        ("distinguished_name", LoginFrom::DistinguishedName),
+        ("common_name", LoginFrom::CommonName),
+        ("subject_alternative_name", LoginFrom::SanDns),
+        ("subject_alt_name", LoginFrom::SanDns),
+    ];
+    let kinds = [("dns", LoginFrom::SanDns), ("email", LoginFrom::SanEmail), ("uri", LoginFrom::SanUri)];
+    let from = match (t.choice(&entry, &choices), kind) {
+        (Some(LoginFrom::SanDns), Some(kind)) => t.choice(&kind, &kinds),
+        (from, _) => from,
+    };
+    if let Some(from) = from {
+        t.set("tls.login-from", from, &entry);
+    }
+    if let Some(entry) = index
+        && let Some(index) = t.number::<u16>(&entry)
+    {
+        t.set("tls.login-index", index, &entry);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::super::testing::{error, load};
+    use super::*;
+    use crate::Config;
+
+    const FILES: &str =
+        "listeners.ssl.default = 5671\nssl_options.certfile = /c.pem\nssl_options.cacertfile = /ca.pem\n";
+
+    fn config(text: &str) -> Config {
+        load(&[("rabbitmq.conf", text)], &[]).config
+    }
+
+    #[test]
+    fn ordinary_options_are_honoured_in_both_syntaxes() {
+        let text = format!(
+            "{FILES}ssl_options.keyfile = /k.pem\nssl_options.password = 123\nssl_options.verify = verify_peer\n\
+             ssl_options.fail_if_no_peer_cert = false\nssl_options.depth = 2\nssl_options.honor_cipher_order = true\n\
+             ssl_options.honor_ecc_order = true\nssl_options.versions.1 = tlsv1.2\nssl_options.versions.2 = tlsv1.1\n\
+             ssl_options.ciphers.10 = ECDHE-RSA-AES128-GCM-SHA256\nssl_options.ciphers.2 = AES256-SHA\n\
+             ssl_options.ciphers.3 = TLS_AES_256_GCM_SHA384\n\
+             ssl_cert_login_from = subject_alternative_name\nssl_cert_login_san_type = uri\nssl_cert_login_san_index = 1\n"
+        );
+        let loaded = load(&[("rabbitmq.conf", &text)], &[]);
+        let tls = loaded.config.tls;
+        assert_eq!((tls.key.as_deref(), &tls.key_password), (Some("/k.pem".as_ref()), &Some("123".into())));
+        assert_eq!((tls.client_certificates, tls.depth), (ClientCertificates::Optional, Some(2)));
+        assert_eq!((&tls.versions[..], tls.honor_cipher_order), (&[TlsVersion::Tls12][..], true));
+        assert_eq!(tls.ciphers, ["TLS_AES_256_GCM_SHA384", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"]);
+        assert_eq!((tls.login_from, tls.login_index), (LoginFrom::SanUri, 1));
+        assert!(format!("{:?}", loaded.notes).contains("clients cannot use tlsv1.1"), "{:?}", loaded.notes);
+
+        let terms = r#"[{rabbit, [{ssl_listeners, [5671]}, {ssl_cert_login_from, subject_alternative_name},
+            {ssl_cert_login_san_type, uri}, {ssl_cert_login_san_index, 1},
+            {ssl_options, [{certfile, "/c.pem"}, {keyfile, "/k.pem"}, {cacertfile, "/ca.pem"}, {password, "123"},
+                {verify, verify_peer}, {fail_if_no_peer_cert, false}, {depth, 2}, {honor_cipher_order, true},
+                {versions, ['tlsv1.2']}, {ciphers, ["TLS_AES_256_GCM_SHA384", "ECDHE-RSA-AES128-GCM-SHA256"]}]}]}]."#;
+        assert_eq!(load(&[("advanced.config", terms)], &[]).config.tls, tls);
+    }
+
+    #[test]
+    fn defaults_are_those_of_erlang() {
+        let tls = config(&format!("{FILES}ssl_options.fail_if_no_peer_cert = true")).tls;
+        assert_eq!((tls.client_certificates, tls.key), (ClientCertificates::Ignored, tls.certificate));
+        let verified = config(&format!("{FILES}ssl_options.verify = verify_peer")).tls;
+        assert_eq!(verified.client_certificates, ClientCertificates::Required);
+    }
+
+    #[test]
+    fn security_keys_that_cannot_be_honoured_stop_the_start() {
+        for (line, reason) in [
+            ("ssl_options.crl_check = true", "revocation lists"),
+            ("ssl_options.versions.1 = tlsv1.1", "none of tlsv1.1 is supported"),
+            ("ssl_options.ciphers.1 = AES256-SHA", "none of AES256-SHA"),
+            ("ssl_options.verify = yes", "expected one of verify_peer"),
+            ("ssl_options.psk_identity = a", "not supported"),
+            ("ssl_cert_login_san_type = ip\nssl_cert_login_from = subject_alt_name", "expected one of dns"),
+            ("prometheus.ssl.port = 15691", "management.ssl"),
+        ] {
+            let error = error(&[("rabbitmq.conf", &format!("{FILES}{line}"))], &[]);
+            assert!(error.contains("rabbitmq.conf:4") && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn plain_management_is_public_only_if_it_has_a_listener_of_its_own() {
+        let secured = "management.ssl.port = 15671\nmanagement.ssl.certfile = /c.pem\nmanagement.ssl.cacertfile = /ca.pem\n\
+                       management.ssl.verify = verify_peer\n";
+        let legacy = "management.listener.ssl = true\nmanagement.listener.ssl_opts.certfile = /c.pem\n";
+        for (text, plain, tls) in [
+            (secured.to_owned(), "127.0.0.1:15672", "0.0.0.0:15671"),
+            (format!("{secured}management.tcp.port = 15672"), "0.0.0.0:15672", "0.0.0.0:15671"),
+            (legacy.to_owned(), "127.0.0.1:0", "0.0.0.0:15672"),
+            (format!("{legacy}management.listener.port = 443"), "127.0.0.1:15672", "0.0.0.0:443"),
+        ] {
+            let http = config(&text).http;
+            assert_eq!((http.listen, http.tls_listen), (plain.parse().unwrap(), tls.parse().ok()), "{text}");
+            assert_eq!(http.certificate, Some("/c.pem".into()));
+        }
+        assert_eq!(config(secured).http.client_certificates, ClientCertificates::Required);
+    }
+}

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tracing::debug;
 use warren_config::Secret;
 use warren_config::auth::LdapConfig;
@@ -54,8 +55,7 @@ pub(super) fn settings(config: &LdapConfig) -> io::Result<LdapConnSettings> {
         .with_root_certificates(warren_tls::authorities(authorities)?);
     let tls = match (&config.certificate, &config.key) {
         (Some(certificate), Some(key)) => tls
-            .with_client_auth_cert(warren_tls::certificates(certificate)?, warren_tls::key(key)?)
-            .map_err(|error| warren_tls::invalid(format!("{}: {error}", key.display())))?,
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(warren_tls::identity(certificate, key, None)?))),
         _ => tls.with_no_client_auth(),
     };
     Ok(settings.set_config(Arc::new(tls)))

@@ -20,12 +20,13 @@ pub fn load(config: TlsConfig) -> io::Result<warren_tls::Server> {
     let (Some(certificate), Some(key)) = (config.certificate, config.key) else {
         return Err(warren_tls::invalid("tls.certificate and tls.key are required"));
     };
-    let authorities = config.authorities.filter(|_| config.client_certificates != ClientCertificates::Ignored);
+    let authorities = config.authorities.clone().filter(|_| config.client_certificates != ClientCertificates::Ignored);
     let required = config.client_certificates == ClientCertificates::Required;
     let password = config.key_password.map(|password| Password::Text(password.expose().to_owned()));
     warren_tls::Server::new(ServerSettings {
         certificate,
         key,
+        issuers: config.authorities,
         password: config.key_password_file.map(Password::File).or(password),
         clients: authorities.map(|file| ClientAuthorities { file, required, depth: config.depth }),
         without_tls12: !config.versions.contains(&TlsVersion::Tls12),
