@@ -1,6 +1,6 @@
 #!/bin/bash
-# Makes a Debian package of a built program, and says where it is.
-# Usage: build.sh WARREN FOLDER [VERSION]
+# Builds the Debian packages warren and warren-rabbitmq from a binary, and prints their paths in that order.
+# Usage: build.sh WARREN DIRECTORY [VERSION]
 set -euo pipefail
 
 warren=$(realpath "$1")
@@ -53,6 +53,7 @@ grep -q '^data = ' "$work/etc/warren/warren.toml"
     cat "$parent/log" >&2
     exit 1
 }
-package=$(basename "$parent"/*.deb)
-mv "$parent/$package" "$folder"
-echo "$folder/$package"
+for package in "$parent"/warren_*.deb "$parent"/warren-rabbitmq_*.deb; do
+    mv "$package" "$folder"
+    echo "$folder/${package##*/}"
+done

@@ -59,6 +59,7 @@ def form(machines: list[Machine], package: pathlib.Path) -> None:
     eventually("serving", lambda: "serving" in machines[0].ask("journalctl --unit warren").stdout)
     print(machines[0].type(last))
     in_sync(machines[0])
+    machines[0].type("test -s /etc/ssl/certs/ca-certificates.crt")
     for machine in machines:
         journal = machine.type("journalctl --unit warren")
         assert "secret" not in journal, f"{machine.name} warns of the cluster's secret: {journal}"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Makes the Debian package and tries it on machines of its own. Usage: run.sh WARREN
+# Builds the Debian packages and tests them on machines made of namespaces. Usage: run.sh WARREN
 set -euo pipefail
 
 warren=$(realpath "$1")
@@ -7,8 +7,9 @@ cd "$(dirname "$0")"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-package=$(../../deploy/debian/build.sh "$warren" "$work")
-lintian --fail-on error,warning --allow-root "$package"
+packages=$(../../deploy/debian/build.sh "$warren" "$work")
+package=${packages%$'\n'*} replacement=${packages#*$'\n'}
+lintian --fail-on error,warning --allow-root "$package" "$replacement"
 
 # The same again, as a later version whose sample configuration has changed.
 dpkg-deb --raw-extract "$package" "$work/later"
@@ -26,3 +27,4 @@ if ! "${apart[@]}" bash -c 'mount -t cgroup2 cgroup2 /mnt && ip link add name la
 fi
 base=$("${root[@]}" ./debian.sh)
 "${apart[@]}" python3 install.py "$base" "$package" "$work"/warren_99_*.deb
+"${apart[@]}" python3 replace.py "$base" "$package" "$replacement"
