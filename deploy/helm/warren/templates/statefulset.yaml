@@ -1,0 +1,154 @@
+{{- $name := include "warren.name" . }}
+{{- $secret := include "warren.secretName" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "warren.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  selector:
+    matchLabels: {{- include "warren.selector" . | nindent 6 }}
+  # Mirrors catch up before the next pod is stopped.
+  minReadySeconds: 10
+  template:
+    metadata:
+      labels: {{- include "warren.selector" . | nindent 8 }}
+      annotations:
+        # A changed configuration restarts the nodes, one at a time.
+        checksum/config: {{ sha256sum .Values.config | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      # The variables of a Service named warren would be mistaken for options.
+      enableServiceLinks: false
+      # A stopping node hands its queues over, and waits up to WARREN_NODE__STOP_WAIT for mirrors.
+      terminationGracePeriodSeconds: 360
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- if .Values.separateMachines }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "warren.selector" . | nindent 18 }}
+          {{- end }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {{- include "warren.selector" . | nindent 20 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 5672
+        runAsGroup: 5672
+        fsGroup: 5672
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: warren
+          image: "{{ required "set image.repository to the registry path of your Warren image" .Values.image.repository }}:{{ .Values.image.tag }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            - {name: WARREN_CONFIG, value: /etc/warren/config/warren.toml}
+            - name: WARREN_NODE__NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Pods have this label from Kubernetes 1.35 on. In earlier versions the zone is empty.
+            - name: WARREN_NODE__ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - {name: WARREN_NODE__STOP_WAIT, value: 5m}
+            - name: ADDRESS
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: WARREN_HTTP__ADVERTISE, value: "$(ADDRESS):15672"}
+            - {name: WARREN_PEER__LISTEN, value: "0.0.0.0:7100"}
+            - {name: WARREN_PEER__ADVERTISE, value: "$(ADDRESS):7100"}
+            - {name: WARREN_MEMBERSHIP__LISTEN, value: "0.0.0.0:7200"}
+            - {name: WARREN_MEMBERSHIP__ADVERTISE, value: "$(ADDRESS):7200"}
+            - {name: WARREN_CLUSTER__SEEDS, value: '["{{ $name }}-nodes:7200"]'}
+            # Further nodes join the first three, so scaling beyond three restarts no pod.
+            - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "{{ min .Values.replicas 3 }}"}
+            - {name: WARREN_CLUSTER__SECRET_FILE, value: /etc/warren/secret/secret}
+            - name: WARREN_USERS__DEFAULT_USER
+              valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: user}}
+            - name: WARREN_USERS__DEFAULT_PASSWORD
+              valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: password}}
+            {{- if .Values.policy }}
+            - {name: WARREN_POLICY__FILE, value: /etc/warren/config/policy.toml}
+            {{- end }}
+            {{- if .Values.tls.secretName }}
+            - {name: WARREN_TLS__LISTEN, value: "0.0.0.0:5671"}
+            - {name: WARREN_TLS__CERTIFICATE, value: /etc/warren/tls/tls.crt}
+            - {name: WARREN_TLS__KEY, value: /etc/warren/tls/tls.key}
+            {{- end }}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: amqp, containerPort: 5672}
+            {{- if .Values.tls.secretName }}
+            - {name: amqps, containerPort: 5671}
+            {{- end }}
+            - {name: http, containerPort: 15672}
+            - {name: metrics, containerPort: 15692}
+            - {name: peer, containerPort: 7100}
+            - {name: catalog, containerPort: 7200}
+            - {name: gossip, containerPort: 7200, protocol: UDP}
+          livenessProbe:
+            httpGet: {path: /health/live, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # With /health, the first pod would wait for pods that are created only when it is ready.
+          readinessProbe:
+            httpGet: {path: /health/ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          lifecycle:
+            # The Service needs time to stop sending new clients here.
+            preStop: {exec: {command: [sleep, "5"]}}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/warren}
+            - {name: config, mountPath: /etc/warren/config, readOnly: true}
+            - {name: secret, mountPath: /etc/warren/secret, readOnly: true}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/warren/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}}
+        # 288 is mode 440: the node reads these files through its group.
+        - name: secret
+          secret: {secretName: {{ quote $secret }}, defaultMode: 288, items: [{key: secret, path: secret}]}
+        {{- with .Values.tls.secretName }}
+        - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ quote .Values.persistence.size }}}}

@@ -1,0 +1,55 @@
+image:
+  # The default image of deploy/container/Dockerfile, in a registry that the cluster can reach. Required.
+  repository: ""
+  tag: latest
+  pullPolicy: IfNotPresent
+  # Names of Secrets with registry credentials.
+  pullSecrets: []
+
+# Number of nodes. A cluster serves while a majority of them is up.
+replicas: 3
+
+# The administrator that is created when the cluster forms. Later changes have no effect.
+auth:
+  user: admin
+  # If empty, the first installation generates a password.
+  password: ""
+  # A Secret with the keys `user`, `password` and `secret` (the cluster secret), used instead of a generated one. It is
+  # required for tools that only render the chart, such as Argo CD: each rendering would generate a new cluster secret.
+  existingSecret: ""
+
+# The text of warren.toml. The chart sets the node's name, addresses, seeds and secret, which override this text.
+config: ""
+# The text of a policy file. Nodes apply changes without a restart.
+policy: ""
+# Further environment variables, in the format of a container's `env`.
+env: []
+
+tls:
+  # A Secret of type kubernetes.io/tls. It enables AMQP over TLS on port 5671, beside the plain port.
+  secretName: ""
+
+persistence:
+  size: 20Gi
+  # If empty, the cluster's default class.
+  storageClass: ""
+
+# Publishers are blocked at 40% of the memory limit.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 2Gi}
+
+# Schedules each node on its own machine. Turn it off only for evaluation: one machine could then hold a majority.
+separateMachines: true
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+podMonitor:
+  # Creates a PodMonitor for the Prometheus Operator.
+  enabled: false
+  labels: {}
