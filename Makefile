@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint docs spring pika-queues pika-failover page pika-links packages authorization delivery \
-	drill conformance-recorded manual clients fuzz alerts
+	drop-in drill conformance-recorded manual clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
@@ -48,7 +48,7 @@ prerequisites: ## Install missing Debian packages for the build
 	@deploy/prerequisites.sh build
 
 .PHONY: deb
-deb: build ## Build a Debian package (VERSION=0.2.0-1, DEB=output directory)
+deb: build ## Build the Debian packages (VERSION=0.2.0-1, DEB=output directory)
 	@deploy/prerequisites.sh deb
 	deploy/debian/build.sh "$(WARREN)" "$(DEB)" $(VERSION)
 
@@ -183,10 +183,22 @@ page: build ## Lint the management page and test it in a browser (PICTURES=scree
 	$(if $(PICTURES),PICTURES="$(abspath $(PICTURES))") tests/page/run.sh "$(WARREN)"
 
 .PHONY: packages
-packages: build ## Install, upgrade and remove the Debian package on bare Debian systems
+packages: build ## Install, upgrade and remove the Debian packages on bare Debian systems
 	@deploy/prerequisites.sh deb
 	@deploy/prerequisites.sh packages
 	tests/packages/run.sh "$(WARREN)"
+
+.PHONY: drop-in
+drop-in: build ## Build both images without a container engine, and run setups written for RabbitMQ's image
+	@deploy/prerequisites.sh python
+	@deploy/prerequisites.sh packages
+	tests/drop-in/run.sh "$(WARREN)"
+
+.PHONY: manifests
+manifests: build ## Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)
+	@deploy/prerequisites.sh python
+	@deploy/prerequisites.sh packages
+	tests/drop-in/manifests.sh "$(WARREN)"
 
 .PHONY: alerts
 alerts: ## Test the Prometheus alert rules with promtool

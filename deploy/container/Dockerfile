@@ -1,9 +1,12 @@
-# The image of a Warren node. Build it from the repository's root:
+# The images of a Warren node. Build them from the repository's root:
 #
 #   docker build --tag warren --file deploy/container/Dockerfile .
+#   docker build --tag warren-rabbitmq --target rabbitmq --file deploy/container/Dockerfile .
 #
-# This compiles Warren and RocksDB, which needs 5 GB of memory and can take over half an hour on
-# two cores. To reuse the binary from a Debian package (`make deb`) instead:
+# The second image replaces RabbitMQ's image in an existing setup: see docs/drop-in.md.
+#
+# The build compiles Warren and RocksDB, which needs 5 GB of memory and can take over half an hour
+# on two cores. To reuse the binary from a Debian package (`make deb`) instead:
 #
 #   dpkg-deb --extract warren_*.deb /tmp/warren
 #   docker build --tag warren --file deploy/container/Dockerfile --build-context program=/tmp/warren .
@@ -24,7 +27,51 @@ RUN --mount=type=cache,target=/root/.cache --mount=type=cache,target=/usr/local/
 FROM scratch AS program
 COPY --from=build /program /
 
-FROM debian:bookworm-slim
+FROM debian:bookworm-slim AS base
+# The system's CA certificates verify OAuth providers, LDAP servers and the targets of links.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
+
+# RabbitMQ's management images include this script, and Testcontainers runs it in the container.
+FROM debian:bookworm-slim AS rabbitmqadmin
+RUN apt-get update \
+    && cd /tmp \
+    && apt-get download rabbitmq-server \
+    && dpkg-deb --extract rabbitmq-server_*.deb package \
+    && install -D package/usr/bin/rabbitmqadmin /tool/usr/local/bin/rabbitmqadmin \
+    && install -D --mode 644 package/usr/share/doc/rabbitmq-server/copyright /tool/usr/share/doc/rabbitmqadmin/copyright \
+    && rm -rf package rabbitmq-server_*.deb /var/lib/apt/lists/*
+
+# The user, paths, commands and defaults of RabbitMQ's management image.
+FROM base AS rabbitmq
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends python3 \
+    && rm -rf /var/lib/apt/lists/*
+# Mode 1777 lets a container run with any UID.
+RUN groupadd --system --gid 999 rabbitmq \
+    && useradd --system --uid 999 --gid rabbitmq --home-dir /var/lib/rabbitmq rabbitmq \
+    && install --directory --owner rabbitmq --group rabbitmq --mode 1777 \
+        /etc/rabbitmq /etc/rabbitmq/conf.d /var/lib/rabbitmq /var/log/rabbitmq \
+    && mkdir -p /opt/rabbitmq/sbin \
+    && for name in rabbitmq-server rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-upgrade; do \
+        ln -s /usr/bin/warren /opt/rabbitmq/sbin/$name && ln -s /usr/bin/warren /usr/sbin/$name || exit; \
+    done
+COPY --from=rabbitmqadmin /tool/usr /usr
+COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/enabled_plugins /etc/rabbitmq/
+COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/10-defaults.conf /etc/rabbitmq/conf.d/
+COPY --chmod=755 deploy/container/rabbitmq/docker-entrypoint.sh /usr/local/bin/
+COPY --from=program /usr /usr
+ENV PATH=/opt/rabbitmq/sbin:$PATH \
+    HOME=/var/lib/rabbitmq \
+    LANG=C.UTF-8
+VOLUME /var/lib/rabbitmq
+EXPOSE 5671 5672 7100 7200 7200/udp 15671 15672 15692
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["rabbitmq-server"]
+
+# The last stage is the default target.
+FROM base AS warren
 COPY --from=program /usr /usr
 # The UID is fixed because Kubernetes manifests and volume ownership refer to it.
 RUN useradd --uid 5672 --user-group --create-home --home-dir /var/lib/warren --shell /usr/sbin/nologin warren

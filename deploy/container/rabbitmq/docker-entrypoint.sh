@@ -1,0 +1,17 @@
+#!/bin/sh
+# Runs the container's command. If the container starts as root, RabbitMQ's commands run as the user rabbitmq.
+set -eu
+
+name=${1:?no command to run}
+name=${name##*/}
+
+if [ "$(id -u)" = 0 ] && [ "$name" != "${name#rabbitmq}" ]; then
+    if [ "$name" = rabbitmq-server ]; then
+        # A mounted directory often belongs to root. A failure is not fatal: files may be mounted
+        # read-only, and the node reports any file that it cannot use.
+        find /var/lib/rabbitmq ! -user rabbitmq -exec chown --no-dereference rabbitmq:rabbitmq {} + || true
+    fi
+    exec setpriv --reuid rabbitmq --regid rabbitmq --init-groups -- "$@"
+fi
+
+exec "$@"

@@ -1,0 +1,27 @@
+# Sets every optional value of the Helm chart.
+image: {repository: warren, tag: "1", pullSecrets: [registry]}
+replicas: 1
+auth: {existingSecret: credentials}
+config: |
+  [amqp]
+  channel-max = 9
+policy: |
+  [[policy]]
+  name = "from-the-chart"
+  pattern = ".*"
+  mode = "mirror"
+env:
+  - {name: WARREN_AMQP__HEARTBEAT, value: 20s}
+tls: {secretName: certificate}
+persistence: {size: 1Gi, storageClass: fast}
+separateMachines: false
+nodeSelector: {disk: ssd}
+tolerations:
+  - {key: dedicated, operator: Exists}
+podAnnotations: {team: shop}
+service:
+  type: LoadBalancer
+  annotations: {team: shop}
+podMonitor:
+  enabled: true
+  labels: {release: prometheus}

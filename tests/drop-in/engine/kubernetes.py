@@ -1,0 +1,136 @@
+"""Runs the StatefulSet of a Kubernetes manifest, with its ConfigMaps, Secrets and headless Service."""
+
+import base64
+import http.client
+import os
+import re
+
+import yaml
+
+from .containers import DOCKER_CAPABILITIES, Container, Host, Mount, Network, Spec, eventually
+from .filesystem import Path
+from .images import Image
+
+SUPPORTED = {"name", "image", "command", "args", "env", "ports", "volumeMounts", "securityContext", "lifecycle",
+             "startupProbe", "livenessProbe", "readinessProbe"}
+IGNORED = {"imagePullPolicy", "resources"}
+NAMESPACE = "default"
+
+
+class StatefulSet:
+    """`self.pods` has the main container of each pod."""
+
+    def __init__(self, manifest: str, images: dict[str, Image], network: Network):
+        self.objects = {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(manifest) if item}
+        [(self.name, self.spec)] = [(name, item["spec"]) for (kind, name), item in self.objects.items() if kind == "StatefulSet"]
+        self.pod, self.images, self.network = self.spec["template"]["spec"], images, network
+        [self.container] = self.pod["containers"]
+        self.pods: dict[int, Container] = {}
+
+    def up(self) -> "StatefulSet":
+        """Creates the missing pods. Unless the policy is Parallel, each must be ready before the next one is created."""
+        for ordinal in range(self.spec["replicas"]):
+            if ordinal not in self.pods:
+                self.create(ordinal)
+            if self.spec.get("podManagementPolicy") != "Parallel":
+                self.wait_until_ready(self.pods[ordinal])
+        for pod in self.pods.values():
+            self.wait_until_ready(pod)
+        return self
+
+    def delete(self, ordinal: int) -> None:
+        """Deletes a pod, and keeps its claims."""
+        pod = self.pods.pop(ordinal)
+        if hook := self.container.get("lifecycle", {}).get("preStop"):
+            pod.exec(*hook["exec"]["command"])
+        pod.stop()
+        self.network.remove_host(pod.host)
+
+    def create(self, ordinal: int) -> None:
+        name, service = f"{self.name}-{ordinal}", self.spec["serviceName"]
+        assert self.objects["Service", service]["spec"]["clusterIP"] == "None"
+        domain = f"{service}.{NAMESPACE}.svc.cluster.local"
+        host = self.network.add_host(name, [f"{name}.{domain}", service, domain])
+        claims = [claim["metadata"]["name"] for claim in self.spec.get("volumeClaimTemplates", [])]
+        volumes = {claim: self.volume(f"{claim}-{name}", {}) for claim in claims}
+        volumes |= {volume["name"]: self.volume(f"{volume['name']}-{host.address}", volume) for volume in self.pod.get("volumes", [])}
+        for container in self.pod.get("initContainers", []):
+            assert self.start(container, host, volumes).wait() == 0, f"{container['name']} failed"
+        self.pods[ordinal] = self.start(self.container, host, volumes)
+
+    def data(self, kind: str, name: str) -> dict[str, str]:
+        item = self.objects[kind, name]
+        decode = (lambda text: base64.b64decode(text).decode()) if kind == "Secret" else str
+        return {key: decode(value) for key, value in item.get("data", {}).items()} | item.get("stringData", {})
+
+    def volume(self, name: str, volume: dict) -> Path:
+        """A directory that belongs to root and to the pod's `fsGroup`."""
+        directory = self.network.directory / name
+        group = self.pod.get("securityContext", {}).get("fsGroup", 0)
+        directory.mkdir(exist_ok=True)
+        os.chown(directory, 0, group)
+        directory.chmod(0o2777 if "emptyDir" in volume else 0o2775)
+        if source := volume.get("secret") or volume.get("configMap"):
+            data = self.data("Secret", source["secretName"]) if "secret" in volume else self.data("ConfigMap", source["name"])
+            paths = {item["key"]: item["path"] for item in source.get("items", [])} or {key: key for key in data}
+            # The kubelet links each file through `..data`, so that it can replace all of them atomically.
+            (directory / "..data").mkdir()
+            for key, path in paths.items():
+                (directory / "..data" / path).write_text(data[key])
+                (directory / "..data" / path).chmod(source.get("defaultMode", 0o644))
+                (directory / path).symlink_to(f"..data/{path}")
+        return directory
+
+    def environment(self, container: dict, host: Host) -> dict[str, str]:
+        fields = {"metadata.name": host.hostname, "metadata.namespace": NAMESPACE, "status.podIP": host.address}
+        # A node detects Kubernetes by this variable. There is no API server here.
+        environment = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
+        for variable in container.get("env", []):
+            match variable:
+                case {"value": text}:
+                    value = re.sub(r"\$\((\w+)\)", lambda name: environment[name[1]], text)
+                case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
+                    value = self.data("Secret", name)[key]
+                case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
+                    value = "" if path.startswith("metadata.labels[") else fields[path]
+                case _:
+                    raise NotImplementedError(variable)
+            environment[variable["name"]] = value
+        return environment
+
+    def start(self, container: dict, host: Host, volumes: dict[str, Path]) -> Container:
+        assert not (unknown := container.keys() - SUPPORTED - IGNORED), f"unsupported keys {unknown}"
+        security = self.pod.get("securityContext", {}) | container.get("securityContext", {})
+        projected = {volume["name"] for volume in self.pod.get("volumes", []) if "emptyDir" not in volume}
+        return Container(host, Spec(
+            self.images.get(container["image"]) or self.images[container["image"].split(":")[0]],
+            environment=self.environment(container, host),
+            mounts=[Mount((volumes[mount["name"]] / mount.get("subPath", "")).resolve(), mount["mountPath"],
+                          mount.get("readOnly", False) or mount["name"] in projected) for mount in container.get("volumeMounts", [])],
+            entrypoint=container.get("command"),
+            command=container.get("args"),
+            user=f"{security['runAsUser']}:{security.get('runAsGroup', 0)}" if "runAsUser" in security else None,
+            groups=[security["fsGroup"]] if "fsGroup" in security else [],
+            read_only=security.get("readOnlyRootFilesystem", False),
+            capabilities=() if security.get("capabilities") == {"drop": ["ALL"]} else DOCKER_CAPABILITIES,
+            no_new_privileges=security.get("allowPrivilegeEscalation") is False,
+        ))
+
+    def wait_until_ready(self, pod: Container) -> None:
+        for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
+            if probe := self.container.get(kind):
+                eventually(f"{pod.host.hostname} passes its {kind}", lambda: self.passes(pod, probe))
+
+    def passes(self, pod: Container, probe: dict) -> bool:
+        pod.check_running()
+        if "exec" in probe:
+            return pod.try_exec(*probe["exec"]["command"]).returncode == 0
+        ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        connection = http.client.HTTPConnection(pod.address, ports[probe["httpGet"]["port"]], timeout=10)
+        try:
+            connection.request("GET", probe["httpGet"]["path"])
+            return 200 <= connection.getresponse().status < 400
+        except OSError:
+            return False
+        finally:
+            connection.close()
