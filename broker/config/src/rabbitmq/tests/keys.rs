@@ -1,0 +1,102 @@
+//! The meaning of single keys.
+
+use super::super::{classes, schema};
+use super::*;
+use crate::{Console, Share, Size};
+
+/// A key that is neither mapped nor classified would be reported as unknown.
+#[test]
+fn every_key_of_rabbitmq_is_mapped_or_classified() {
+    let keys: Vec<String> = schema::keys().map(|key| key.replace('$', "1")).collect();
+    assert!(keys.len() > 1000);
+    for key in keys.iter().filter(|key| classes::of_key(key).is_none()) {
+        let result = testing::try_load(&[("rabbitmq.conf", &format!("{key} = 1"))], &[]);
+        assert!(!result.is_err_and(|error| error.contains("unknown key")), "{key}");
+    }
+}
+
+#[test]
+fn keys_without_an_option_are_ignored_reported_or_refused() {
+    let text = "hipe_compile = true\nmqtt.vhost = /\nmqtt.future = 1\nraft.wal_max_entries = 5\n\
+                management.disable_basic_auth = false";
+    let loaded = load(&[("rabbitmq.conf", text)], &[]);
+    let expected = "rabbitmq.conf:3:1: mqtt.future, mqtt.vhost: no effect: Warren does not support MQTT";
+    assert_eq!(warnings(&loaded), [expected]);
+    let Some(Note::Info(ignored)) = loaded.notes.last() else { panic!("{loaded:?}") };
+    assert!(ignored.ends_with(": hipe_compile, management.disable_basic_auth, raft.wal_max_entries"), "{ignored}");
+    for line in [
+        "management.disable_basic_auth = true",
+        "credential_validator.min_length = 8",
+        "raft.data_dir = /disk",
+        "quorum_queue.initial_cluster_size = 5",
+        "default_users.a.password = b",
+        "trust_store.directory = /a",
+        "definitions.import_backend = https",
+        "raft.wal_max_entrys = 5",
+    ] {
+        let key = line.split(' ').next().unwrap();
+        assert!(conf_error(&format!("\n{line}")).starts_with(&format!("rabbitmq.conf:2:1: {key}: ")), "{line}");
+    }
+}
+
+#[test]
+fn unknown_terms_are_reported_and_unsupported_ones_refused() {
+    let loaded = load(&[("advanced.config", "[{rabbit, [\n{hartbeat, 1}]}].")], &[]);
+    assert_eq!(warnings(&loaded), ["advanced.config:2:1: hartbeat: no effect: Warren does not know this setting"]);
+    for term in [
+        "{rabbitmq_shovel, [\n{shovels, [{a, []}]}]}",
+        "{rabbit, [\n{default_user, {encrypted, <<\"a\">>}}]}",
+        "{rabbit, [\n{default_permissions, [<<\"a\">>]}]}",
+        "{rabbit, [\n{default_user, {a, b}}]}",
+        "{rabbit, [\n{default_pass, [$a, $b]}]}",
+        "{rabbit, [\n{tcp_listeners, 5}]}",
+    ] {
+        let found = error(&[("advanced.config", &format!("[{term}]."))], &[]);
+        assert!(found.starts_with("advanced.config:2:"), "{found}");
+    }
+}
+
+#[test]
+fn sizes_have_rabbitmqs_units() {
+    for (text, bytes) in [("5", 5), ("2GB", 2_000_000_000), ("2G", 2_000_000_000), ("2Gi", 2 << 30), ("1kiB", 1024)] {
+        assert_eq!(conf(&format!("disk_free_limit.absolute = {text}")).alarms.disk_free_limit, Size::bytes(bytes));
+    }
+    for wrong in ["1.5GB", "1,000", "GB", "1XB", "1é", "99999999999PB"] {
+        assert!(conf_error(&format!("disk_free_limit.absolute = {wrong}")).contains("invalid value"), "{wrong}");
+    }
+    assert_eq!(conf("frame_max = 1MB").amqp.frame_max, Size::mib(1));
+    for (text, expected) in [
+        ("relative = 0.57", Share::Percent(57)),
+        ("relative = 0", Share::Size(Size::bytes(0))),
+        ("relative = 0.5\ntotal_memory_available_override_value = 2KB", Share::Size(Size::bytes(1000))),
+        ("absolute = 7\nvm_memory_high_watermark.relative = 0.5", Share::Size(Size::bytes(7))),
+    ] {
+        assert_eq!(conf(&format!("vm_memory_high_watermark.{text}")).alarms.memory_high_watermark, expected);
+    }
+}
+
+#[test]
+fn listeners_are_on_all_interfaces_unless_they_are_named() {
+    let config = conf("");
+    assert!(config.amqp.listen.ip().is_unspecified() && config.http.listen.ip().is_unspecified());
+    assert!(!config.is_reachable() && !config.http.public_metrics);
+    assert_eq!(config.users.loopback_only, ["guest"]);
+    let plain = |text| format!("{:?}", conf(text).amqp_addresses()[0]);
+    assert_eq!(plain("listeners.tcp = none\nlisteners.tcp.default = 1"), "[]");
+    assert_eq!(plain("listeners.tcp.a = 0.0.0.0:1\nlisteners.tcp.b = :::1\nlisteners.tcp.c = 10.0.0.1:2"), "[[::]:1, 10.0.0.1:2]");
+}
+
+#[test]
+fn the_log_goes_to_a_file_unless_the_console_is_enabled() {
+    for (text, logs, console, file) in [
+        ("", "", Console::Off, Some("/log/a@b.log")),
+        ("log.console = true", "", Console::Stdout, None),
+        ("log.console = true\nlog.file = c.log", "", Console::Stdout, Some("/log/c.log")),
+        ("log.file = false", "", Console::Off, None),
+        ("log.file = c.log", "-", Console::Stdout, None),
+    ] {
+        let text = format!("log.dir = /log\n{text}");
+        let log = load(&[("rabbitmq.conf", &text)], &[("RABBITMQ_NODENAME", "a@b"), ("RABBITMQ_LOGS", logs)]).config.log;
+        assert_eq!((log.console, log.file), (console, file.map(Into::into)), "{text}");
+    }
+}
