@@ -28,6 +28,7 @@ queues)
 failover)
     run -m unittest groups
     run forming.py
+    run rabbitmq_server.py
     run released.py
     run failover.py --messages "$messages" --gap 5
     run failover.py --messages "$messages" --kill-all

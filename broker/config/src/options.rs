@@ -89,6 +89,9 @@ pub struct AmqpConfig {
     pub plaintext: bool,
     /// The SASL mechanisms that are offered, in order of preference.
     pub mechanisms: Vec<Mechanism>,
+    /// The type of durable queues that are declared without one, unless their virtual host has a default. It is
+    /// stored in the cluster at every start; absent = the stored one, or classic.
+    pub default_queue_type: Option<String>,
     /// The product name that is announced to clients. Some of them change their behaviour by it.
     pub product: String,
     /// The version that is announced to clients.
@@ -155,6 +158,8 @@ pub struct HttpConfig {
     pub metrics_listen: Option<SocketAddr>,
     /// Whether `/metrics` at `listen` needs no login. Otherwise it needs the tag `monitoring`.
     pub public_metrics: bool,
+    /// Whether `/metrics` has RabbitMQ's metrics with a sample per object, instead of their sums.
+    pub per_object_metrics: bool,
     /// The directory of a test cluster on this machine whose nodes may be hurt from the management page.
     pub drills: Option<PathBuf>,
     /// The node's certificate for HTTPS and the intermediate ones up to its authority, as PEM.
@@ -264,6 +269,7 @@ impl Default for AmqpConfig {
             also_listen: Vec::new(),
             plaintext: true,
             mechanisms: vec![Mechanism::External, Mechanism::Plain, Mechanism::AmqPlain],
+            default_queue_type: None,
             product: "RabbitMQ".to_owned(),
             version: "3.13.7".to_owned(),
             max_connections: 10_000,
@@ -300,6 +306,7 @@ impl Default for HttpConfig {
             advertise: None,
             metrics_listen: None,
             public_metrics: true,
+            per_object_metrics: false,
             drills: None,
             certificate: None,
             key: None,

@@ -138,6 +138,11 @@ impl Config {
             "cluster.secret",
             "expected at least 32 random characters; generate them with `warren secret`",
         );
+        expect(
+            matches!(self.amqp.default_queue_type.as_deref(), None | Some("classic" | "quorum" | "stream")),
+            "amqp.default-queue-type",
+            "expected classic, quorum or stream",
+        );
         expect(!self.amqp.mechanisms.is_empty(), "amqp.mechanisms", "expected at least one supported mechanism");
         expect(
             self.tls.listen.is_some() || self.tls.also_listen.is_empty() || !known(&["tls.listen"]),

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use warren_broker::events;
 use warren_broker::passwords::hash;
 use warren_broker::ports::CatalogAccess;
-use warren_catalog::{Command, Outcome, Pattern, Permissions, State};
+use warren_broker::{events, vhosts};
+use warren_catalog::{Command, Outcome, Pattern, Permissions, State, standby};
 use warren_config::{ImportDefinitions, UserConfig, read_text};
 use warren_membership::ProposeError;
 use warren_service::globals;
@@ -26,6 +26,14 @@ const MAX_RETRIES: u32 = 30;
 pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
     let cluster = &node.config.cluster;
     let has_users = || node.catalog().users().len() > 0;
+    // A standby site gets all of this from the active site.
+    if has_users() && standby::is_passive(&node.catalog()) {
+        return Ok(());
+    }
+    // Imported queues already get this type.
+    if let Some(kind) = &node.config.amqp.default_queue_type {
+        set_global(node, vhosts::DEFAULT_QUEUE_TYPE, kind).await?;
+    }
     match (&cluster.definitions, cluster.import_definitions) {
         (Some(path), ImportDefinitions::EveryStart | ImportDefinitions::WhenChanged) => {
             import(node, path).await?;

@@ -260,6 +260,7 @@ pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren
     warren_http::Settings {
         dialect: http.dialect.unwrap_or(by_age),
         public_metrics: http.public_metrics,
+        per_object_metrics: http.per_object_metrics,
         trusted_proxies: http.trusted_proxies.clone(),
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
         has_control_socket: config.control.socket.is_some(),

@@ -81,9 +81,12 @@ const CLASSES: &[(Class, &str)] = &[
         "management.enable_uaa management.uaa_client_id management.uaa_location management.oauth_*",
     ),
     (Warned("metrics include all queues"), "prometheus.filter_aggregated_queue_metrics_pattern"),
+    (Refused(&[], "this authentication setting is not supported"), "auth_* http_dispatch"),
     (
-        Refused(&[], "this authentication setting is not supported"),
-        "auth_* http_dispatch anonymous_login_* loopback_users default_permissions default_user_tags",
+        // The mappers take every well-formed value of these keys.
+        Refused(&[], "the term does not have the form that RabbitMQ documents"),
+        "anonymous_login_* default_pass default_permissions default_user default_user_tags default_vhost listeners \
+         load_definitions loopback_users management.load_definitions",
     ),
     (
         Refused(&[], "this TLS setting is not supported"),

@@ -140,7 +140,10 @@ fn stateful_set(t: &mut Translation<'_>, host: &str, count: usize) -> Option<Vec
     let (pod, domain) = host.split_at(host.find('.').unwrap_or(host.len()));
     let domain = suffix.as_ref().filter(|_| domain.is_empty()).map_or(domain, |suffix| &suffix.value);
     let (set, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u16>().is_ok())?;
-    Some((usize::from(first)..).take(count.max(1)).map(|ordinal| format!("{set}-{ordinal}{domain}")).collect())
+    let pods = (usize::from(first)..).take(count.max(1)).map(|ordinal| format!("{set}-{ordinal}{domain}"));
+    // Through the headless Service, a first pod that has lost its volume finds the others instead of starting anew.
+    let service = domain.strip_prefix('.').filter(|_| count <= 1).map(str::to_owned);
+    Some(pods.chain(service).collect())
 }
 
 /// Uses the cookie as the secret, unless Warren's own sources provide one.

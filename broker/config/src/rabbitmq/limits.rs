@@ -1,10 +1,14 @@
-//! Maps protocol limits, timeouts and resource alarms.
+//! Maps protocol limits, timeouts, the default queue type and resource alarms.
 
 use super::translation::{Entry, Translation};
 use crate::{Period, Share, Size};
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     connections(t);
+    if let Some(entry) = t.take("default_queue_type") {
+        let kind = entry.value.trim_start_matches("rabbit_").trim_end_matches("_queue");
+        t.set("amqp.default-queue-type", kind, &entry);
+    }
     memory(t);
     disk(t);
 }
@@ -31,7 +35,7 @@ fn connections(t: &mut Translation<'_>) {
     {
         t.set("amqp.max-message-size", Size::bytes(bytes), &entry);
     }
-    if let Some(entry) = t.take("connection_max")
+    if let Some(entry) = t.take("connection_max").or_else(|| t.take("ranch_connection_max"))
         && let Some(connections) = limit(t, &entry, u32::MAX.into())
     {
         t.set("amqp.max-connections", connections, &entry);

@@ -85,6 +85,11 @@ fn http(t: &mut Translation<'_>) {
     t.set_default("http.listen", listen);
     // RabbitMQ has no unauthenticated metrics on the management port.
     t.set_default("http.public-metrics", false);
+    if let Some(entry) = t.take("prometheus.return_per_object_metrics")
+        && let Some(is_on) = t.boolean(&entry)
+    {
+        t.set("http.per-object-metrics", is_on, &entry);
+    }
 
     let mut metrics = SocketAddr::new(ANY_IPV4, 15692);
     let mut is_wanted = t.plugins.iter().any(|name| name == "rabbitmq_prometheus");

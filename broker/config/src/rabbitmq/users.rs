@@ -15,6 +15,9 @@ pub(super) fn translate(t: &mut Translation<'_>) {
 fn take_either(t: &mut Translation<'_>, key: &str, variable: &str) -> Option<Entry> {
     let written = t.take(key);
     let entry = t.environment.entry(variable).or(written)?;
+    if entry.term.as_ref().is_some_and(|term| term.name().is_none()) {
+        t.refuse(&entry, "expected a binary such as <<\"text\">>");
+    }
     if entry.value.len() > 1 && entry.value.starts_with('"') && entry.value.ends_with('"') {
         t.warn(&entry, "the double quotes are part of the value, as in RabbitMQ");
     }

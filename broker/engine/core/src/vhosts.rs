@@ -7,6 +7,9 @@ use warren_catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Valu
 /// The component of this parameter.
 pub const COMPONENT: &str = "vhost-metadata";
 
+/// The global parameter with the default queue type of virtual hosts that have none of their own.
+pub const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
+
 /// The argument that sets a queue's type.
 const QUEUE_TYPE: &str = "x-queue-type";
 
@@ -31,7 +34,10 @@ impl Metadata {
     #[must_use]
     pub fn of(catalog: &State, vhost: &str) -> Self {
         // Parameters are checked to be JSON when they are set.
-        catalog.parameters().get(&key(vhost)).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+        let stored = catalog.parameters().get(&key(vhost)).and_then(|text| serde_json::from_str(text).ok());
+        let mut metadata: Self = stored.unwrap_or_default();
+        metadata.default_queue_type = metadata.default_queue_type.or_else(|| cluster_default_type(catalog));
+        metadata
     }
 
     /// The command that stores the metadata.
@@ -40,6 +46,14 @@ impl Metadata {
         // Text always has a JSON form.
         Command::SetParameter { key: key(vhost), value: serde_json::to_string(self).unwrap_or_default() }
     }
+}
+
+fn cluster_default_type(catalog: &State) -> Option<String> {
+    let key =
+        ParameterKey { component: "global".to_owned(), vhost: String::new(), name: DEFAULT_QUEUE_TYPE.to_owned() };
+    let kind: String = serde_json::from_str(catalog.parameters().get(&key)?).ok()?;
+    // Administrators can set a global parameter to anything.
+    ["quorum", "stream"].contains(&kind.as_str()).then_some(kind)
 }
 
 fn key(vhost: &str) -> ParameterKey {

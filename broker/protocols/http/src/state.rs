@@ -82,6 +82,8 @@ pub struct Settings {
     pub dialect: Dialect,
     /// Whether `/metrics` at the HTTP address needs no login.
     pub public_metrics: bool,
+    /// Whether `/metrics` has a sample per object instead of sums.
+    pub per_object_metrics: bool,
     /// The proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<Network>,
     /// The directory of the local test cluster, if drills may inject faults into this node.

@@ -30,7 +30,8 @@ fn dns_and_kubernetes_discovery_name_seeds() {
     let dns = backend("rabbit_peer_discovery_dns", "cluster_formation.dns.hostname = all");
     assert_eq!(node("r@a", &dns).cluster.seeds, ["all:7200"]);
     assert_eq!(node("r@mq-2.mq.ns", &backend("k8s", "")).cluster.seeds, ["mq-0.mq.ns:7200", "mq.ns:7200"]);
-    let hinted = backend("k8s", "cluster_formation.target_cluster_size_hint = 3\ncluster_formation.k8s.hostname_suffix = .s");
+    let hinted =
+        backend("k8s", "cluster_formation.target_cluster_size_hint = 3\ncluster_formation.k8s.hostname_suffix = .s");
     let cluster = node("r@mq-2", &hinted).cluster;
     assert_eq!((cluster.size(), cluster.seeds.join(" ")), (2, "mq-0.s:7200 mq-1.s:7200 mq-2.s:7200".to_owned()));
     assert!(conf_error(&backend("consul", "")).ends_with("or set WARREN_CLUSTER__SEEDS"));
@@ -52,7 +53,9 @@ fn a_weak_cookie_never_becomes_the_secret_silently() {
 
     let strong = load(&[files[0], (".erlang.cookie", COOKIE)], &[("HOME", "ROOT/etc/rabbitmq")]);
     assert_eq!(strong.config.cluster.secret, Some(COOKIE.into()));
-    assert!(strong.notes.contains(&Note::Info("using the Erlang cookie (.erlang.cookie:1:1) as the cluster secret".into())));
+    assert!(
+        strong.notes.contains(&Note::Info("using the Erlang cookie (.erlang.cookie:1:1) as the cluster secret".into()))
+    );
 }
 
 #[test]

@@ -83,7 +83,10 @@ fn listeners_are_on_all_interfaces_unless_they_are_named() {
     assert_eq!(config.users.loopback_only, ["guest"]);
     let plain = |text| format!("{:?}", conf(text).amqp_addresses()[0]);
     assert_eq!(plain("listeners.tcp = none\nlisteners.tcp.default = 1"), "[]");
-    assert_eq!(plain("listeners.tcp.a = 0.0.0.0:1\nlisteners.tcp.b = :::1\nlisteners.tcp.c = 10.0.0.1:2"), "[[::]:1, 10.0.0.1:2]");
+    assert_eq!(
+        plain("listeners.tcp.a = 0.0.0.0:1\nlisteners.tcp.b = :::1\nlisteners.tcp.c = 10.0.0.1:2"),
+        "[[::]:1, 10.0.0.1:2]"
+    );
 }
 
 #[test]
@@ -96,7 +99,8 @@ fn the_log_goes_to_a_file_unless_the_console_is_enabled() {
         ("log.file = c.log", "-", Console::Stdout, None),
     ] {
         let text = format!("log.dir = /log\n{text}");
-        let log = load(&[("rabbitmq.conf", &text)], &[("RABBITMQ_NODENAME", "a@b"), ("RABBITMQ_LOGS", logs)]).config.log;
+        let log =
+            load(&[("rabbitmq.conf", &text)], &[("RABBITMQ_NODENAME", "a@b"), ("RABBITMQ_LOGS", logs)]).config.log;
         assert_eq!((log.console, log.file), (console, file.map(Into::into)), "{text}");
     }
 }

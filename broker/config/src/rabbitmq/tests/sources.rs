@@ -95,7 +95,7 @@ const TERMS: &str = r#"[
 const VARIABLES: [(&str, &str); 3] = [
     ("RABBITMQ_NODENAME", "rabbit@a"),
     ("RABBITMQ_MNESIA_BASE", "/nonexistent"),
-    ("RABBITMQ_ERLANG_COOKIE", super::cluster::COOKIE),
+    ("RABBITMQ_ERLANG_COOKIE", cluster::COOKIE),
 ];
 
 #[test]

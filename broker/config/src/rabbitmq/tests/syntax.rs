@@ -114,7 +114,8 @@ fn the_nesting_of_terms_is_bounded() {
 
 #[test]
 fn rabbitmq_env_conf_has_plain_assignments() {
-    let file = "# note\r\nexport NODENAME=\"a@${HOST:-none}\" # note\r\nB='x y'\nRABBITMQ_DEFAULT_USER=$B\\ z\nNODE_PORT=1\n";
+    let file =
+        "# note\r\nexport NODENAME=\"a@${HOST:-none}\" # note\r\nB='x y'\nRABBITMQ_DEFAULT_USER=$B\\ z\nNODE_PORT=1\n";
     let config = load(&[("rabbitmq-env.conf", file)], &[("HOST", "h"), ("RABBITMQ_NODE_PORT", "2")]).config;
     assert_eq!((&*config.node.name, &*config.users.default_user, config.amqp.listen.port()), ("a@h", "x y z", 2));
     for line in ["NODENAME=$(cat /name)", "NODENAME=a b", "if true; then", "NODENAME=\"a", "A=${B%c}"] {
@@ -141,10 +142,11 @@ fn any_term() -> impl Strategy<Value = Term> {
 
 /// Texts made of the tokens of both grammars.
 fn soup() -> impl Strategy<Value = String> {
-    let tokens: Vec<&str> = "[ ] { } #{ => << >> \" ' ''' \\ \\x \\x{ \\^ $ % # , . = - 1 16# 1.0e é a fun /utf8 include"
-        .split(' ')
-        .chain([" ", "\n", "\r", "\u{feff}"])
-        .collect();
+    let tokens: Vec<&str> =
+        "[ ] { } #{ => << >> \" ' ''' \\ \\x \\x{ \\^ $ % # , . = - 1 16# 1.0e é a fun /utf8 include"
+            .split(' ')
+            .chain([" ", "\n", "\r", "\u{feff}"])
+            .collect();
     prop::collection::vec(prop::sample::select(tokens), 0..16).prop_map(|tokens| tokens.concat())
 }
 

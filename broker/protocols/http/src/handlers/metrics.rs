@@ -16,9 +16,9 @@ pub(crate) const DETAILED: &[Field] = &[
     optional("vhost", Kind::Text, "only queues in this virtual host; repeatable"),
 ];
 
-/// All sums, and Warren's metrics of the largest queues.
+/// RabbitMQ's metrics, by default as sums, and Warren's metrics of the largest queues.
 pub(crate) async fn show(Shared(api): Shared<Api>) -> Result<Response, ApiError> {
-    render(&api, &Scope::Sums).await
+    render(&api, if api.settings.per_object_metrics { &Scope::Everything } else { &Scope::Sums }).await
 }
 
 /// RabbitMQ's metrics, with a sample for each object.

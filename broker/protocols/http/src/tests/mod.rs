@@ -103,6 +103,7 @@ fn settings() -> Settings {
     Settings {
         dialect: Dialect::RabbitMq,
         public_metrics: true,
+        per_object_metrics: false,
         trusted_proxies: Vec::new(),
         drills: None,
         has_control_socket: false,

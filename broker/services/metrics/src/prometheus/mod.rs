@@ -39,21 +39,21 @@ type Levels = Family<Labels, Gauge<f64, AtomicU64>>;
 type CounterFamily = Family<Labels, Counter>;
 
 impl Metrics {
-    /// Renders metrics in the OpenMetrics text format. [`Scope::Sums`] includes Warren's own metrics,
-    /// with `standby_lag` if this site is a standby.
+    /// Renders metrics in the OpenMetrics text format. [`Scope::Sums`] and [`Scope::Everything`] include
+    /// Warren's own metrics, with `standby_lag` if this site is a standby.
     ///
     /// # Errors
     /// A metric cannot be encoded.
     pub async fn render(&self, scope: &Scope, standby_lag: Option<StandbyLag>) -> Result<String, std::fmt::Error> {
         let statuses = self.queues.statuses().await;
-        let is_aggregated = matches!(scope, Scope::Sums);
-        if is_aggregated {
+        let has_own = matches!(scope, Scope::Sums | Scope::Everything);
+        if has_own {
             self.sampler.observe_if_stale(&*self.cluster, &statuses, Instant::now());
         }
         let mut registry = Registry::default();
         let led = largest(&statuses);
         rabbitmq::all(&mut registry, self, scope, &led).await;
-        if is_aggregated {
+        if has_own {
             let own = registry.sub_registry_with_prefix("warren");
             node(own, self);
             backends::register(own, &*self.cluster);

@@ -31,7 +31,9 @@ pub enum Scope {
     Sums,
     /// All metrics, with a sample for each object.
     Objects,
-    /// The same for these families only, and for queues in these virtual hosts only, if any are
+    /// Like `Objects`, and Warren's own metrics.
+    Everything,
+    /// Like `Objects`, for these families only, and for queues in these virtual hosts only, if any are
     /// named.
     Families(BTreeSet<String>, BTreeSet<String>),
 }
@@ -40,7 +42,7 @@ impl Scope {
     fn name(&self) -> &'static str {
         match self {
             Self::Sums => "aggregated",
-            Self::Objects => "per-object",
+            Self::Objects | Self::Everything => "per-object",
             Self::Families(..) => "detailed",
         }
     }
@@ -392,7 +394,7 @@ fn node(metrics: &mut Writer<'_>, service: &Metrics, stats: &NodeStats) {
     for name in ["raft_entry_commit_latency_seconds", "raft_commit_latency_seconds"] {
         metrics.one("ra_metrics", name, "Average commit latency", Gauge, average);
     }
-    if matches!(metrics.scope, Scope::Sums) {
+    if matches!(metrics.scope, Scope::Sums | Scope::Everything) {
         let here = service.cluster.nodes().into_iter().find(|node| node.name == service.cluster.name());
         let alarms = here.map(|node| node.alarms).unwrap_or_default();
         for (alarm, name, help) in [
