@@ -84,6 +84,7 @@ class Host:
 
     def api(self, path: str, method: str = "GET", user: str = "guest"):
         request = urllib.request.Request(f"http://{address(self.number)}:15672/api/{path}", method=method)
+        request.add_header("Accept", "application/json")
         request.add_header("Authorization", "Basic " + base64.b64encode(f"{user}:{user}".encode()).decode())
         with urllib.request.urlopen(request, timeout=PATIENCE) as response:
             return json.loads(response.read() or "null")
@@ -158,30 +159,47 @@ class SingleNode(unittest.TestCase):
 
 
 class Discovery(unittest.TestCase):
-    def form(self, conf: str) -> None:
+    def first_of_three(self, conf: str) -> list[Host]:
+        """Starts the last of three hosts, which must not form a cluster alone."""
+        self.cookie = {"RABBITMQ_ERLANG_COOKIE": secrets.token_hex(32)}
         hosts = [Host(self, number, f"{conf}\ncluster_name = c{number}") for number in range(1, HOSTS + 1)]
-        cookie = secrets.token_hex(32)
-        hosts[-1].start(RABBITMQ_ERLANG_COOKIE=cookie)
-        hosts[-1].wait_for("found 1 of")
-        for host in hosts[:-1]:
-            host.start(RABBITMQ_ERLANG_COOKIE=cookie)
-        for host in hosts:
-            host.wait_for(STARTED)
-        self.assertEqual(sum("forming the cluster" in host.output() for host in hosts), 1)
-        with hosts[0].connect() as connection:
+        hosts[2].start(**self.cookie)
+        hosts[2].wait_for("found 1 of")
+        return hosts
+
+    def publish(self, host: Host) -> None:
+        host.wait_for(STARTED)
+        with host.connect() as connection:
             channel = connection.channel()
             channel.confirm_delivery()
             channel.queue_declare("q", durable=True)
             channel.basic_publish("", "q", b"sent")
-        with hosts[-1].connect() as connection:
+
+    def assert_one_cluster(self, hosts: list[Host]) -> None:
+        for host in hosts:
+            host.wait_for(STARTED)
+        self.assertEqual(sum("forming the cluster" in host.output() for host in hosts), 1)
+        names = [f"rabbit@mq{host.number}" for host in hosts]
+        eventually("replicating to all nodes", lambda: sorted(hosts[0].api("queues/%2F/q")["in_sync"]) == names)
+        with hosts[0].connect() as connection:
             self.assertEqual(connection.channel().basic_get("q")[2], b"sent")
-        self.assertEqual(sorted(node["name"] for node in hosts[1].api("nodes")), [f"rabbit@mq{n}" for n in (1, 2, 3)])
 
-    def test_classic(self):
-        self.form("\n".join(f"cluster_formation.classic_config.nodes.{n} = rabbit@mq{n}" for n in (1, 2, 3)))
+    def test_a_majority_of_a_classic_list_forms_the_cluster(self):
+        hosts = self.first_of_three(
+            "\n".join(f"cluster_formation.classic_config.nodes.{n} = rabbit@mq{n}" for n in (1, 2, 3)))
+        hosts[1].start(**self.cookie)
+        self.publish(hosts[1])
+        # The first seed arrives last.
+        hosts[0].start(**self.cookie)
+        self.assert_one_cluster(hosts)
 
-    def test_dns(self):
-        self.form("cluster_formation.peer_discovery_backend = dns\ncluster_formation.dns.hostname = all")
+    def test_all_addresses_of_a_dns_name_form_the_cluster(self):
+        hosts = self.first_of_three(
+            "cluster_formation.peer_discovery_backend = dns\ncluster_formation.dns.hostname = all")
+        for host in hosts[:2]:
+            host.start(**self.cookie)
+        self.publish(hosts[1])
+        self.assert_one_cluster(hosts)
 
 
 if __name__ == "__main__":

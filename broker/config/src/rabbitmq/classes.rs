@@ -39,6 +39,12 @@ const CLASSES: &[(Class, &str)] = &[
          ranch_connection_max reverse_dns_lookups shovel socket_writer sysmon_handler tcp_listen_options \
          vhost_restart_strategy vm_memory_calculation_strategy vm_memory_high_watermark_paging_ratio",
     ),
+    (
+        // These exist only as Erlang terms.
+        Ignored,
+        "backing_queue_module channel_operation_timeout credit_flow_* disk_monitor_* fhc_* lazy_queue_* mirroring_* \
+         msg_store_* queue_explicit_gc_* queue_index_* quorum_commands_soft_limit server_properties writer_gc_threshold",
+    ),
     (Protocol("MQTT"), "mqtt web_mqtt"),
     (Protocol("STOMP"), "stomp web_stomp"),
     (Protocol("AMQP 1.0"), "amqp1_0 link_max_per_session session_max_per_connection event_exchange.protocol"),

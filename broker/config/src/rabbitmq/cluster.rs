@@ -58,6 +58,12 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         // Two majorities always share a node, so two clusters cannot form.
         t.set("cluster.expected-size", peers.count / 2 + 1, &cause);
     }
+    if let Some(size) = t.get::<usize>("cluster.expected-size").filter(|size| *size > 1) {
+        t.notes.push(Note::Info(format!(
+            "a new cluster forms when {size} nodes run; if each node starts only after the previous one is healthy, \
+             set WARREN_CLUSTER__EXPECTED_SIZE=1"
+        )));
+    }
     let ip = interface.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     for (section, port) in [("peer", PeerConfig::default().listen.port()), ("membership", membership_port(0))] {
         t.set_default(&format!("{section}.listen"), SocketAddr::new(ip, port + peers.offset));

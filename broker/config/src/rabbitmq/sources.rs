@@ -144,6 +144,9 @@ fn read_conf(t: &mut Translation<'_>, file: &Path, depth: usize) -> Result<(), C
                 if is_cut {
                     t.warn(&entry, "the value ends at #, as in RabbitMQ; put it in 'single quotes' to include the #");
                 }
+                if entry.value.contains(|c: char| c.is_whitespace() && !c.is_ascii()) {
+                    t.warn(&entry, "the value contains a non-ASCII space, which is a part of it, as in RabbitMQ");
+                }
                 t.insert(entry);
             }
             Content::Include(pattern) => {

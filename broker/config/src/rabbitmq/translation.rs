@@ -155,7 +155,8 @@ impl<'a> Translation<'a> {
     }
 
     pub(super) fn choice<T: Clone>(&mut self, entry: &Entry, choices: &[(&str, T)]) -> Option<T> {
-        let chosen = choices.iter().find(|(name, _)| *name == entry.value).map(|(_, value)| value.clone());
+        let chosen =
+            choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(&entry.value)).map(|(_, value)| value.clone());
         let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
         self.expect(entry, chosen, &format!("one of {}", names.join(", ")))
     }

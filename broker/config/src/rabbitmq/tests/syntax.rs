@@ -24,12 +24,16 @@ fn values_are_read_as_rabbitmq_reads_them() {
     ] {
         assert_eq!(conf(text).users.default_password.expose(), expected, "{text:?}");
     }
-    assert_eq!(conf("loopback_users.a\\.b = true").users.loopback_only, ["a.b"]);
+    assert_eq!(conf("loopback_users.a\\.b = TRUE").users.loopback_only, ["a.b"]);
 }
 
 #[test]
 fn values_that_are_probably_mistakes_get_a_warning() {
-    for (text, expected) in [("default_pass = a#b", "the value ends at #"), ("default_user = \"a\"", "double quotes")] {
+    for (text, expected) in [
+        ("default_pass = a#b", "the value ends at #"),
+        ("default_user = \"a\"", "double quotes"),
+        ("default_user =\u{a0}a", "non-ASCII space"),
+    ] {
         let loaded = load(&[("rabbitmq.conf", text)], &[]);
         assert!(warnings(&loaded)[0].contains(expected), "{loaded:?}");
     }
