@@ -113,7 +113,10 @@ fn byte_size(text: &str) -> Option<u64> {
 /// The sizes of memory and disk limits, where GB and G are powers of 1000, and GiB and Gi powers of 1024.
 fn information(t: &mut Translation<'_>, entry: &Entry) -> Option<u64> {
     let bytes = split_unit(&entry.value).and_then(|(number, unit)| {
-        let Some((prefix, rest)) = unit.split_at_checked(1) else { return Some(number) };
+        if unit.is_empty() {
+            return Some(number);
+        }
+        let (prefix, rest) = unit.split_at_checked(1)?;
         let base: u64 = match rest {
             "" | "b" => 1000,
             "i" | "ib" => 1024,

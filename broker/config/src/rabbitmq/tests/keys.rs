@@ -44,7 +44,7 @@ fn unknown_terms_are_reported_and_unsupported_ones_refused() {
     let loaded = load(&[("advanced.config", "[{rabbit, [\n{hartbeat, 1}]}].")], &[]);
     assert_eq!(warnings(&loaded), ["advanced.config:2:1: hartbeat: no effect: Warren does not know this setting"]);
     for term in [
-        "{rabbitmq_shovel, [\n{shovels, [{a, []}]}]}",
+        "{rabbitmq_shovel, [\n{shovels, [{a, [{queue, q}]}]}]}",
         "{rabbit, [\n{default_user, {encrypted, <<\"a\">>}}]}",
         "{rabbit, [\n{default_permissions, [<<\"a\">>]}]}",
         "{rabbit, [\n{default_user, {a, b}}]}",
