@@ -450,7 +450,7 @@ mod tests {
                 "[node]\nnmae = \"x\"\n",
                 "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, shards, stop-wait, threads, votes-only, zone",
             ),
-            ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp, balancing, cluster,"),
+            ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp,"),
             (
                 "[amqp]\nlisten = 5672\n",
                 r#"FILE:2:1: amqp.listen: found `5672`, expected an IP address and a port: "0.0.0.0:5672" listens"#,
@@ -531,16 +531,13 @@ mod tests {
             .collect();
         let whole = file(&uncommented);
         let source = SourceFile::read(whole.path()).unwrap();
-        let config = load(Some(whole.path()), pairs(&[]), &[]).unwrap();
+        // The examples of unset options need not be consistent with each other.
+        let config: Config = source.extract().unwrap();
         let said = Figment::from(Serialized::defaults(&config));
         for (option, default) in options() {
             let path: Vec<String> = option.split('.').map(str::to_owned).collect();
             assert!(source.sets(&path), "{option} is not in the sample");
             if let Some(default) = default {
-                if option == "node.data" {
-                    assert_eq!(config.node.data, whole.path().parent().unwrap().join("data"));
-                    continue;
-                }
                 let value = said.find_value(&option).unwrap();
                 assert_eq!(plain(&value), plain(&default), "{option} in the sample is not the default");
             }
