@@ -35,6 +35,16 @@ class Compose(Case):
             self.assertNotEqual(recreated.host.hostname, broker.host.hostname)
             self.assertEqual(receive(recreated, "orders", **shop), b"kept")
 
+    def test_a_start_script_and_a_crash(self):
+        project = self.compose("script").up()
+        project["broker"].wait_for_log("provisioned")
+        publish(project["broker"], "orders", b"kept", login=("script", "typed"))
+        # The crash leaves a PID file and a socket in the volume.
+        project["broker"].kill()
+        project.down()
+        project.up()["broker"].wait_for_log("provisioned")
+        self.assertEqual(receive(project["broker"], "orders", login=("script", "typed")), b"kept")
+
     def test_health_checks_fail_without_a_node(self):
         idle = self.start(command=["sleep", "infinity"])
         for check in HEALTH_CHECKS:

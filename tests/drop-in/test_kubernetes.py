@@ -1,15 +1,17 @@
 """The pods that third-party Helm charts create for RabbitMQ's image."""
 
+from engine.kubernetes import NAMESPACE
 from support import HERE, Case, api, publish, receive, warren_only
 
 MANIFEST = (HERE / "setups/statefulset.yaml").read_text()
+DOMAIN = f".broker-nodes.{NAMESPACE}.svc.cluster.local"
 ADMIN = ("admin", "from-the-chart")
 
 
 class Kubernetes(Case):
     def test_a_pod_keeps_its_messages(self):
         broker = self.apply(MANIFEST).up()
-        self.assertEqual(api(broker.pods[0], "overview", ADMIN)["node"], "rabbit@broker-0.broker-nodes.default.svc.cluster.local")
+        self.assertEqual(api(broker.pods[0], "overview", ADMIN)["node"], f"rabbit@broker-0{DOMAIN}")
         publish(broker.pods[0], "orders", b"kept", login=ADMIN)
         broker.delete(0)
         self.assertEqual(receive(broker.up().pods[0], "orders", login=ADMIN), b"kept")
@@ -22,6 +24,10 @@ class Kubernetes(Case):
         publish(broker.pods[2], "orders", b"kept", login=ADMIN)
         broker.delete(0)
         self.wait_for_cluster(broker.up().pods.values(), ADMIN)
+        # After a complete shutdown, the first pod must become ready without a majority.
+        for ordinal in (2, 1, 0):
+            broker.delete(ordinal)
+        self.wait_for_cluster(broker.up().pods.values(), ADMIN)
         self.assertEqual(receive(broker.pods[0], "orders", login=ADMIN), b"kept")
 
     # RabbitMQ would need the Kubernetes API.
@@ -31,7 +37,7 @@ class Kubernetes(Case):
                           "cluster_formation.k8s.host = localhost",
                           "cluster_formation.k8s.address_type = hostname",
                           "cluster_formation.k8s.service_name = broker-nodes",
-                          "cluster_formation.k8s.hostname_suffix = .broker-nodes.default.svc.cluster.local",
+                          f"cluster_formation.k8s.hostname_suffix = {DOMAIN}",
                           "cluster_formation.node_cleanup.only_log_warning = true",
                           "cluster_partition_handling = autoheal")
 

@@ -2,6 +2,7 @@
 
 import certificates
 import pika
+from engine.containers import TIMEOUT
 from support import STARTED, Case, is_open, receive
 
 # One line for each `with…` method of the Java module.
@@ -24,7 +25,7 @@ class Testcontainers(Case):
         broker = self.start(environment={"RABBITMQ_DEFAULT_PASS": "guest", "RABBITMQ_CONFIG_FILE": "/etc/rabbitmq/custom.config"},
                             files={"/etc/rabbitmq/custom.config": "[{rabbit, [{channel_max, 7}]}]."})
         broker.wait_for_log(STARTED)
-        with pika.BlockingConnection(pika.ConnectionParameters(broker.address)) as connection:
+        with pika.BlockingConnection(pika.ConnectionParameters(broker.address, socket_timeout=TIMEOUT, stack_timeout=TIMEOUT)) as connection:
             self.assertEqual(connection._impl.params.channel_max, 7)
         broker.exec("rabbitmq-plugins", "enable", "rabbitmq_federation", "rabbitmq_shovel")
         for declaration in DECLARATIONS.strip().splitlines():

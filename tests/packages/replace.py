@@ -31,6 +31,7 @@ mkdir -p $data/msg_stores/vhosts
 echo schema >$data/schema.DAT
 echo "{['rabbit@$(hostname)'],['rabbit@$(hostname)']}." >$data/cluster_nodes.config
 chown -R rabbitmq: /var/lib/rabbitmq
+echo started | install --mode 640 /dev/stdin /var/log/rabbitmq/rabbitmq-server.log
 """
 
 
@@ -61,7 +62,8 @@ def provision(machine: Machine) -> None:
 def install_fresh(machine: Machine, install: str) -> None:
     """The service starts with the installation, and restarts with the configuration in /etc/rabbitmq."""
     machine.type("apt install --yes amqp-tools")
-    assert "Warning" not in machine.type(install, answers="y\n")
+    output = machine.type(install, answers="y\n")
+    assert "Warning" not in output and "Warren waits" not in output, output
     assert (unit(machine, "ActiveState"), unit(machine, "UnitFileState")) == ("active", "enabled")
     assert machine.says(f"stat --format %U /proc/{unit(machine, 'MainPID')}") == "rabbitmq"
     assert not machine.type("systemd-analyze verify --man=no rabbitmq-server.service")
@@ -69,7 +71,7 @@ def install_fresh(machine: Machine, install: str) -> None:
     machine.type("amqp-declare-queue --url amqp://127.0.0.1 --queue local")
     assert machine.ask(f"amqp-declare-queue --url amqp://{machine.address} --queue remote").returncode, "guest connects remotely"
     assert machine.ask("runuser --user nobody -- /usr/sbin/rabbitmqctl list_users").returncode, "any user controls the node"
-    machine.type("grep 'Server startup complete' /var/log/rabbitmq/*.log && logrotate --force /etc/logrotate.d/rabbitmq-server")
+    machine.type("grep 'Server startup complete' /var/log/rabbitmq/*.log")
 
     machine.type("echo 'listeners.tcp.default = many' >/etc/rabbitmq/rabbitmq.conf")
     assert machine.ask("systemctl restart rabbitmq-server").returncode, "started with an invalid configuration"
@@ -97,6 +99,7 @@ def replace(machine: Machine, install: str, new_directory: str) -> None:
     eventually("refused", lambda: "warren migrate" in machine.type("journalctl --unit rabbitmq-server"))
     machine.type(new_directory)
     provision(machine)
+    machine.type("logrotate --force /etc/logrotate.d/rabbitmq-server && ls /var/log/rabbitmq/rabbitmq-server.log.1.gz")
 
     machine.type("apt purge --yes warren-rabbitmq warren")
     assert unit(machine, "MainPID") == "0"

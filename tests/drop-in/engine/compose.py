@@ -65,7 +65,7 @@ class Project:
     def down(self) -> None:
         """`docker compose down`, which keeps named volumes."""
         for container in reversed(self.containers.values()):
-            if not self.is_job(container):
+            if container.process.poll() is None:
                 container.stop()
             self.network.remove_host(container.host)
         self.containers.clear()

@@ -109,6 +109,7 @@ class Network:
     def close(self) -> None:
         for container in self.containers:
             container.kill()
+            container.root.unmount()
         for host in list(self.hosts):
             self.remove_host(host)
 
@@ -214,9 +215,9 @@ class Container:
         assert (status := self.wait()) == 0, f"{self.host.hostname} stopped with status {status}"
 
     def kill(self) -> None:
+        """`docker kill`."""
         if self.process.poll() is None:
             # The container may exit at any moment.
             with contextlib.suppress(AssertionError, OSError):
                 os.kill(self.pid(), signal.SIGKILL)
         self.wait()
-        self.root.unmount()

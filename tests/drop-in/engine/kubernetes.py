@@ -14,7 +14,8 @@ from .images import Image
 SUPPORTED = {"name", "image", "command", "args", "env", "ports", "volumeMounts", "securityContext", "lifecycle",
              "startupProbe", "livenessProbe", "readinessProbe"}
 IGNORED = {"imagePullPolicy", "resources"}
-NAMESPACE = "default"
+# Long, so that a node's name exceeds the limit for the path of a Unix socket.
+NAMESPACE = "order-processing-integration-environment"
 
 
 class StatefulSet:

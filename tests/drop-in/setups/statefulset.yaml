@@ -55,9 +55,11 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: RABBITMQ_LOGS, value: "-"}
             - {name: RABBITMQ_USE_LONGNAME, value: "true"}
-            - {name: RABBITMQ_NODENAME, value: "rabbit@$(POD).broker-nodes.default.svc.cluster.local"}
+            - {name: RABBITMQ_NODENAME, value: "rabbit@$(POD).broker-nodes.$(NAMESPACE).svc.cluster.local"}
             - {name: RABBITMQ_DEFAULT_USER, value: admin}
             - name: RABBITMQ_DEFAULT_PASS
               valueFrom: {secretKeyRef: {name: broker, key: password}}
