@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint docs spring pika-queues pika-failover page pika-links packages authorization delivery \
-	drop-in drill conformance-recorded manual clients fuzz alerts
+	authentication drop-in drill conformance-recorded manual clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
@@ -54,7 +54,7 @@ deb: build ## Build the Debian packages (VERSION=0.2.0-1, DEB=output directory)
 
 .PHONY: test
 test: format ## Run everything that CI runs (JOBS=4 suites at a time)
-	@for what in build python rust clients java drills delivery manual page deb packages; do \
+	@for what in build python ldap rust clients java drills delivery manual page deb packages; do \
 		deploy/prerequisites.sh $$what; \
 	done
 	@tests/pika/python.sh >/dev/null
@@ -171,6 +171,12 @@ authorization: build ## Check every HTTP route and AMQP method for every combina
 authorization-recording: ## Record RabbitMQ 4.2's results for that test (about 8 minutes; needs micromamba)
 	@deploy/prerequisites.sh python
 	tests/authorization/run.sh --record
+
+.PHONY: authentication
+authentication: build ## Test the LDAP and HTTP authentication backends, and compare them with a recording of RabbitMQ 4.2
+	@deploy/prerequisites.sh python
+	@deploy/prerequisites.sh ldap
+	tests/authentication/run.sh "$(WARREN)"
 
 .PHONY: clients
 clients: build ## Test third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq
+# and says which. Usage: prerequisites.sh build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq
 set -euo pipefail
 
 what=${1:-build}
@@ -30,6 +30,9 @@ python)
     if ! command -v python3 >/dev/null 2>&1 || ! python3 -c 'import ensurepip, venv' >/dev/null 2>&1; then
         missing+=(python3-venv)
     fi
+    ;;
+ldap)
+    [[ -x /usr/sbin/slapd ]] || missing+=(slapd)
     ;;
 clients)
     need python3 python3
@@ -91,7 +94,7 @@ rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
 *)
-    echo "usage: $0 build|python|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq" >&2
+    echo "usage: $0 build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq" >&2
     exit 2
     ;;
 esac
@@ -109,6 +112,10 @@ if ((${#missing[@]})); then
             exit 1
         }
         root=(sudo)
+    fi
+    # The tests run their own slapd. This file keeps the package's service from starting.
+    if [[ $what == ldap ]]; then
+        "${root[@]}" install -D -m 644 /dev/null /etc/ldap/noslapd
     fi
     export DEBIAN_FRONTEND=noninteractive
     "${root[@]}" apt-get update -qq
