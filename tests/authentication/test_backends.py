@@ -1,5 +1,7 @@
 """The native options of the backends: clusters, caching, outages, TLS, limits and links."""
 
+import base64
+import hmac
 import json
 import pathlib
 import re
@@ -21,6 +23,7 @@ QUERIES = (
     f"auth-ldap.resource-access={{ or = [{{ in-group = 'cn=writers,{GROUPS}' }}, {{ match = ['${{name}}', '^${{username}}-'] }}] }}",
     f"auth-ldap.tags={{ management = true, policymaker = {{ in-group = 'cn=writers,{GROUPS}' }} }}",
 )
+TOKEN_KEY = b"k" * 32
 AS_READER = (f"auth-ldap.other-bind='{READER}'", f"auth-ldap.other-password='{password('reader')}'")
 
 
@@ -41,6 +44,22 @@ def log(node: Node) -> str:
     return (node.folder / "log").read_text(errors="replace")
 
 
+def encode(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def trust_tokens(folder: pathlib.Path) -> str:
+    (folder / "jwks.json").write_text(json.dumps({"keys": [{"kty": "oct", "alg": "HS256", "k": encode(TOKEN_KEY)}]}))
+    return f"oauth.jwks-file={folder / 'jwks.json'}"
+
+
+def token(user: str) -> str:
+    """An access token with all permissions."""
+    claims = {"sub": user, "aud": "rabbitmq", "exp": 4_000_000_000, "scope": "rabbitmq.configure:*/*"}
+    text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "HS256"}, claims))
+    return f"{text}.{encode(hmac.digest(TOKEN_KEY, text.encode(), 'sha256'))}"
+
+
 def shovel(name: str) -> dict:
     return {"value": {"src-uri": "amqp:///shop", "src-queue": f"{name}-from",
                       "dest-uri": "amqp:///shop", "dest-queue": f"{name}-to"}}
@@ -56,7 +75,7 @@ class Rechecked(unittest.TestCase):
         cls.cluster = cls.enterClassContext(Cluster(
             None, 2, None, "auth.backends=['ldap', 'internal']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
             f"auth-ldap.servers=['ldap://127.0.0.1:{free_port()}', '{cls.directory.url}']", USER_DN, *QUERIES, *AS_READER,
-            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']"))
+            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(folder)))
         cls.first, cls.second = cls.cluster.nodes
         cls.guest = client(cls.first, "guest")
         for vhost in ("shop", "other"):
@@ -70,6 +89,9 @@ class Rechecked(unittest.TestCase):
 
     def test_an_empty_password_does_not_bind(self):
         self.assertEqual(client(self.first, "alice", "").opens(), "login refused")
+
+    def test_tokens_need_their_backend_in_the_chain(self):
+        self.assertEqual(client(self.first, "alice", token("alice")).opens(), "login refused")
 
     def test_server_named_queues_and_pipelined_publishes(self):
         with client(self.second, "alice").connect() as connection:
@@ -197,7 +219,8 @@ class Cached(unittest.TestCase):
         cls.service = cls.enterClassContext(Service(tls))
         cls.tls_port, trusted = free_port(), cls.authority.certificate
         cls.node = cls.enterClassContext(Cluster(
-            None, 1, None, "auth.backends=['internal', 'ldap', 'http']", "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
+            None, 1, None, "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
+            trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
             USER_DN, *QUERIES, *urls(cls.service), "auth-http.method=get", f"auth-http.authorities={trusted}",
             f"auth-http.certificate={cls.identity[0]}", f"auth-http.key={cls.identity[1]}", "auth-http.timeout='1m'",
@@ -242,6 +265,15 @@ class Cached(unittest.TestCase):
             "127.0.0.1", self.tls_port, "shop", pika.credentials.ExternalCredentials(),
             ssl_options=pika.SSLOptions(context, "localhost"), stack_timeout=60)).close()
         self.assertIn({"method": "GET", "path": "/user", "username": "web-cert"}, self.service.requests)
+
+    def test_the_catalog_authorizes_the_token_users_that_it_knows(self):
+        def declares(user: str) -> int:
+            return client(self.node, "", token(user)).attempt(lambda channel: channel.exchange_declare("by-token"))
+
+        guest = client(self.node, "guest")
+        guest.put("users/limited", {"password": "unused", "tags": ""})
+        guest.put("permissions/shop/limited", {"configure": "^$", "write": "", "read": ""})
+        self.assertEqual([declares("limited"), declares("unknown")], [403, 200])
 
     def test_a_link_cannot_bind_as_its_owner(self):
         status, error = client(self.node, "bob").request("PUT", "parameters/shovel/shop/s", shovel("s"))

@@ -102,9 +102,10 @@ impl Decisions {
                 answers.extend(chunk.iter().map(|question| (question.clone(), Err(error))));
                 continue;
             }
-            let requests: JoinSet<_> =
+            let mut requests: JoinSet<_> =
                 chunk.iter().map(|question| Arc::clone(&self).answer(question.clone())).collect();
-            for (question, answer) in requests.join_all().await {
+            // A task is only cancelled when the node stops.
+            while let Some(Ok((question, answer))) = requests.join_next().await {
                 failure = failure.or(answer.err().filter(|error| matches!(error, BackendError::Unavailable(_))));
                 answers.push((question, answer));
             }

@@ -57,6 +57,12 @@ impl Backends {
         &self.chain
     }
 
+    /// Whether a step accepts users with the catalog alone.
+    #[must_use]
+    pub fn accepts_internal_users(&self) -> bool {
+        self.chain.contains(&AuthStep { authn: Backend::Internal, authz: Backend::Internal })
+    }
+
     /// Logs a user in at an LDAP or HTTP backend. Returns `None` if the backend refuses. Without a password, the
     /// caller must have verified the name in another way.
     ///

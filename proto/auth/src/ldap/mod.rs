@@ -206,7 +206,11 @@ impl Directory {
             bind(&self.config.other_bind, &self.other_password).or_else(|| Bind::user(dn?, user.password.as_ref()?));
         let variables = Variables { name: &user.name, dn, question: Some(question) };
         let mut evaluation = Evaluation { connection, bind: bind.as_ref(), variables, groups_base: self.groups_base() };
-        let is_allowed = evaluation.holds(query.condition()).await?;
+        let is_allowed = match evaluation.holds(query.condition()).await {
+            // The user's password has changed since the login, which is not a failure of the directory.
+            Err(Error::Rejected(_)) if self.binds_as_user() => false,
+            result => result?,
+        };
         debug!(user = user.name, ?question, is_allowed, "LDAP query");
         Ok(is_allowed)
     }

@@ -76,6 +76,9 @@ impl Connection {
         self.token_expiry = Some(expiry(&grants));
         context.access.renew(grants);
         context.routes.renew();
+        if context.has_remote_permissions() {
+            return Ok(());
+        }
         let access = &context.access;
         access.check_vhost(&context.broker().catalog()).map_err(|_| RenewalError::NoAccess(access.vhost.clone()))
     }

@@ -45,6 +45,10 @@ pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> Result<(Identity, 
         if let Some(password) = session.password(api)? {
             return Ok((log_in(parts, api, &session.user, password).await?, authorization));
         }
+        // The session may have begun before the backends were configured.
+        if api.cluster.backends().is_some_and(|backends| !backends.accepts_internal_users()) {
+            return Err(ApiError::login("Login failed"));
+        }
         let identity = Identity::internal(&session.user);
         check_address(parts, api, &identity)?;
         return Ok((identity, authorization));
