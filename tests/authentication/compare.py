@@ -6,6 +6,7 @@ Usage: compare.py            compares $WARREN with recording.json
 """
 
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -31,7 +32,8 @@ QUERIES = """[{rabbitmq_auth_backend_ldap, [
     {vhost, <<"missing">>, {in_group, "cn=missing,GROUPS"}}]}},
   {resource_access_query, {for, [
     {permission, configure, {'or', [{in_group, "cn=admins,GROUPS"}, {match, {string, "${name}"}, "^${username}-"}]}},
-    {permission, write, {for, [{resource, queue, {constant, true}}, {resource, exchange, {in_group, "cn=writers,GROUPS"}}]}},
+    {permission, write, {for, [{resource, queue, {constant, true}},
+                               {resource, exchange, {in_group, "cn=writers,GROUPS"}}]}},
     {permission, read, {'or', [{equals, "${resource}", "exchange"},
                                {equals, "${name}", {attribute, "${user_dn}", "description"}}]}}]}},
   {topic_access_query, {'and', [{equals, "${name}", "amq.topic"}, {match, "${routing_key}", "^${username}[.]"}]}},
@@ -48,7 +50,8 @@ OPERATIONS = {
     "declare with dead letters": lambda channel: channel.queue_declare(
         "bob-dead", durable=True, arguments={"x-dead-letter-exchange": "amq.direct"}),
     "publish": lambda channel: channel.basic_publish("", "reports", b"x"),
-    "publish as alice": lambda channel: channel.basic_publish("", "reports", b"x", pika.BasicProperties(user_id="alice")),
+    "publish as alice": lambda channel: channel.basic_publish(
+        "", "reports", b"x", pika.BasicProperties(user_id="alice")),
     "publish bob.key": lambda channel: channel.basic_publish("amq.topic", "bob.key", b"x"),
     "publish forbidden key": lambda channel: channel.basic_publish("amq.topic", "forbidden", b"x"),
     "bind bob.#": lambda channel: channel.queue_bind("reports", "amq.topic", "bob.#"),
@@ -60,8 +63,9 @@ OPERATIONS = {
 
 
 @contextlib.contextmanager
-def broker(rabbitmq: str | None, folder: pathlib.Path, conf: str, advanced: str = "[]."):
+def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, advanced: str = "[]."):
     """Runs a node, and yields a function that makes its clients."""
+    folder = parent / name
     folder.mkdir()
     port, http = free_port(), free_port()
     (folder / "rabbitmq.conf").write_text(
@@ -83,7 +87,7 @@ def broker(rabbitmq: str | None, folder: pathlib.Path, conf: str, advanced: str 
         }
         commands = [["epmd", "-port", epmd, "-address", "127.0.0.1"], [rabbitmq]]
     else:
-        environment |= {f"WARREN_{name}__LISTEN": f"127.0.0.1:{free_port()}" for name in ("PEER", "MEMBERSHIP")}
+        environment |= {f"WARREN_{part}__LISTEN": f"127.0.0.1:{free_port()}" for part in ("PEER", "MEMBERSHIP")}
         commands = [[WARREN, "server", "--rabbitmq"]]
 
     def client(user: str, secret: str | None = None) -> Client:
@@ -102,6 +106,10 @@ def broker(rabbitmq: str | None, folder: pathlib.Path, conf: str, advanced: str 
             raise
 
 
+def paths(service: Service) -> str:
+    return "".join(f"auth_http.{name}_path = {service.url}/{name}\n" for name in ("user", "vhost", "resource", "topic"))
+
+
 def whoami(client: Client):
     status, user = client.request("GET", "whoami")
     return [sorted(user["tags"]), user["is_internal_user"]] if status == 200 else status
@@ -112,7 +120,7 @@ def queries(start, directory: Directory, service: Service) -> dict:
     conf = (f"auth_backends.1 = ldap\nauth_backends.2 = http\nauth_backends.3 = internal\n"
             f"auth_ldap.servers.1 = 127.0.0.1\nauth_ldap.port = {directory.port}\n"
             f"auth_ldap.user_dn_pattern = uid=${{username}},{PEOPLE}\nauth_ldap.group_lookup_base = {GROUPS}\n")
-    conf += "".join(f"auth_http.{name}_path = {service.url}/{name}\n" for name in ("user", "vhost", "resource", "topic"))
+    conf += paths(service)
     facts, vhosts = {}, ("shop", "nested", "open", "admins", "missing", "forbidden")
     with start("queries", conf, QUERIES) as client:
         for vhost in vhosts:
@@ -128,8 +136,8 @@ def queries(start, directory: Directory, service: Service) -> dict:
         for user in ("bob", "web"):
             facts[f"{user} lists"] = sorted(vhost["name"] for vhost in client(user).request("GET", "vhosts")[1])
             for path in ("queues/shop/bob-http", "queues/shop/forbidden", "exchanges/shop/forbidden"):
-                facts[f"{user} puts {path}"] = client(user).request("PUT", path, {"durable": True, "type": "direct"}
-                                                                    if "exch" in path else {"durable": True})[0]
+                body = {"type": "direct"} if path.startswith("exchanges") else {"durable": True}
+                facts[f"{user} puts {path}"] = client(user).request("PUT", path, body)[0]
     return facts
 
 
@@ -142,7 +150,7 @@ def pairs(start, directory: Directory, service: Service) -> dict:
             f"auth_ldap.user_dn_pattern = ${{username}}@example.com\nauth_ldap.dn_lookup_bind.user_dn = {READER}\n"
             f"auth_ldap.dn_lookup_bind.password = {password('reader')}\nauth_http.http_method = post\n"
             f'auth_ldap.queries.tags = [{{monitoring, {{in_group, "cn=admins,{GROUPS}"}}}}]\n')
-    conf += "".join(f"auth_http.{name}_path = {service.url}/{name}\n" for name in ("user", "vhost", "resource", "topic"))
+    conf += paths(service)
     facts = {}
     with start("pairs", conf) as client:
         guest = client("guest")
@@ -172,9 +180,9 @@ def main() -> None:
     rabbitmq = sys.argv[1] if len(sys.argv) > 1 else None
     with tempfile.TemporaryDirectory(prefix="warren-auth-") as temporary:
         folder = pathlib.Path(temporary)
+        start = functools.partial(broker, rabbitmq, folder)
         with Directory(folder) as directory, Service() as service:
-            facts = {setup.__name__: setup(lambda name, *files: broker(rabbitmq, folder / name, *files), directory, service)
-                     for setup in (queries, pairs)}
+            facts = {setup.__name__: setup(start, directory, service) for setup in (queries, pairs)}
     if rabbitmq:
         RECORDING.write_text(json.dumps(facts, indent=1, ensure_ascii=False) + "\n")
         return

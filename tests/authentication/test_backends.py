@@ -20,7 +20,8 @@ from servers import GROUPS, MEMBERS, PEOPLE, READER, Directory, Service, passwor
 USER_DN = f"auth-ldap.user-dn-pattern='uid=${{username}},{PEOPLE}'"
 QUERIES = (
     f"auth-ldap.vhost-access={{ in-group = 'cn=${{vhost}}-users,{GROUPS}' }}",
-    f"auth-ldap.resource-access={{ or = [{{ in-group = 'cn=writers,{GROUPS}' }}, {{ match = ['${{name}}', '^${{username}}-'] }}] }}",
+    f"auth-ldap.resource-access={{ or = [{{ in-group = 'cn=writers,{GROUPS}' }}, "
+    "{ match = ['${name}', '^${username}-'] }] }",
     f"auth-ldap.tags={{ management = true, policymaker = {{ in-group = 'cn=writers,{GROUPS}' }} }}",
 )
 TOKEN_KEY = b"k" * 32
@@ -74,7 +75,8 @@ class Rechecked(unittest.TestCase):
         cls.directory = cls.enterClassContext(Directory(folder))
         cls.cluster = cls.enterClassContext(Cluster(
             None, 2, None, "auth.backends=['ldap', 'internal']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
-            f"auth-ldap.servers=['ldap://127.0.0.1:{free_port()}', '{cls.directory.url}']", USER_DN, *QUERIES, *AS_READER,
+            f"auth-ldap.servers=['ldap://127.0.0.1:{free_port()}', '{cls.directory.url}']",
+            USER_DN, *QUERIES, *AS_READER,
             "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(folder)))
         cls.first, cls.second = cls.cluster.nodes
         cls.guest = client(cls.first, "guest")
@@ -114,7 +116,8 @@ class Rechecked(unittest.TestCase):
         def get(path: str):
             return json.loads(send("GET", f"{self.second.http}/api/{path}", page)[2])
 
-        self.assertEqual(get("whoami"), {"name": "bob", "tags": ["management", "policymaker"], "is_internal_user": False})
+        self.assertEqual(get("whoami"),
+                         {"name": "bob", "tags": ["management", "policymaker"], "is_internal_user": False})
         self.assertEqual([vhost["name"] for vhost in get("vhosts")], ["shop"])
         with client(self.first, "bob").connect():
             eventually("listed", lambda: [row["user"] for row in get("connections")] == ["bob"])
@@ -127,7 +130,8 @@ class Rechecked(unittest.TestCase):
         message = {"routing_key": "k", "payload": "x", "payload_encoding": "string", "properties": {}}
         requests = [
             ("PUT", "queues/shop/api", {"durable": True}), ("PUT", "exchanges/shop/api", {"type": "direct"}),
-            ("POST", "bindings/shop/e/api/q/api", {"routing_key": "k"}), ("POST", "exchanges/shop/api/publish", message),
+            ("POST", "bindings/shop/e/api/q/api", {"routing_key": "k"}),
+            ("POST", "exchanges/shop/api/publish", message),
             ("POST", "queues/shop/api/get", get), ("POST", "queues/shop/api/redrive", {}),
             ("GET", "queues/shop/api/groups", None), ("DELETE", "queues/shop/api/contents", None),
             ("DELETE", "bindings/shop/e/api/q/api/k", None), ("DELETE", "exchanges/shop/api", None),
@@ -194,7 +198,7 @@ class Rechecked(unittest.TestCase):
     def test_an_outage_refuses_directory_users_only(self):
         failures = metric(self.first, "failures", "ldap")
         with client(self.first, "alice").connect() as connection, self.directory.frozen():
-            with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "ldap authentication backend is unavailable"):
+            with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "backend is unavailable"):
                 connection.channel().queue_declare("during")
             self.assertEqual(client(self.first, "alice").opens(), "login refused")
             self.assertEqual(client(self.first, "alice").request("GET", "whoami")[0], 503)
@@ -211,7 +215,8 @@ class Cached(unittest.TestCase):
     def setUpClass(cls):
         cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.authority = Authority(cls.folder)
-        cls.server, cls.identity = cls.authority.sign("server", "/CN=localhost"), cls.authority.sign("web", "/CN=web-cert")
+        cls.server = cls.authority.sign("server", "/CN=localhost")
+        cls.identity = cls.authority.sign("web", "/CN=web-cert")
         cls.directory = cls.enterClassContext(Directory(cls.folder, cls.server))
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=cls.authority.certificate)
         tls.load_cert_chain(*cls.server)
@@ -219,7 +224,8 @@ class Cached(unittest.TestCase):
         cls.service = cls.enterClassContext(Service(tls))
         cls.tls_port, trusted = free_port(), cls.authority.certificate
         cls.node = cls.enterClassContext(Cluster(
-            None, 1, None, "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
+            None, 1, None,
+            "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
             trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
             USER_DN, *QUERIES, *urls(cls.service), "auth-http.method=get", f"auth-http.authorities={trusted}",
@@ -237,7 +243,8 @@ class Cached(unittest.TestCase):
         self.service.requests.clear()
         hits, published = metric(self.node, "cache_hits", "http"), self.published()
         self.assertEqual([client(self.node, "web-1").attempt(publish) for _ in range(2)], [200, 200])
-        self.assertEqual([request["path"] for request in self.service.requests], ["/user", "/vhost", "/resource", "/topic"])
+        self.assertEqual([request["path"] for request in self.service.requests],
+                         ["/user", "/vhost", "/resource", "/topic"])
         self.assertEqual(metric(self.node, "cache_hits", "http"), hits + 4)
         eventually("counted once", lambda: self.published() == published + 100)
         self.assertEqual(client(self.node, "web-1", "wrong").opens(), "login refused")
@@ -248,7 +255,8 @@ class Cached(unittest.TestCase):
     def test_each_key_of_a_cc_header_is_checked(self):
         def publish(*keys: str) -> int:
             properties = pika.BasicProperties(headers={"CC": list(keys)})
-            return client(self.node, "web-2").attempt(lambda channel: channel.basic_publish("amq.topic", "a", b"", properties))
+            return client(self.node, "web-2").attempt(
+                lambda channel: channel.basic_publish("amq.topic", "a", b"", properties))
 
         self.assertEqual([publish("b", "c"), publish("b", "forbidden")], [200, 403])
 
@@ -284,19 +292,24 @@ class Cached(unittest.TestCase):
         self.assertEqual([client(self.node, user).opens() for user in ("alice", "web-4")], ["ok", "ok"])
         self.assertNotIn("s3cret", log(self.node))
         options = [part for option in AS_READER for part in ("--set", option.replace("'", ""))]
-        shown = subprocess.check_output([WARREN, "config", "show", "--config", self.node.folder / "config.toml", *options])
+        shown = subprocess.check_output(
+            [WARREN, "config", "show", "--config", self.node.folder / "config.toml", *options])
         self.assertIn(READER.encode(), shown)
         self.assertNotIn(b"s3cret", shown)
 
-    def test_ldaps_verifies_the_server(self):
+    def test_servers_are_verified(self):
         """The certificate is for 127.0.0.1, but its authority is not trusted. The second node does not verify."""
         (self.folder / "other").mkdir()
         untrusted = Authority(self.folder / "other").certificate
-        settings = (f"auth-ldap.servers=['ldaps://127.0.0.1:{self.directory.tls_port}']", "auth-ldap.dn-lookup-attribute=mail",
+        settings = (f"auth-ldap.servers=['ldaps://127.0.0.1:{self.directory.tls_port}']",
+                    "auth-ldap.dn-lookup-attribute=mail",
                     f"auth-ldap.dn-lookup-base='{PEOPLE}'", "auth-ldap.user-dn-pattern='user0@example.com'",
-                    USER_DN.replace("-dn-", "-bind-"), "auth.backends=['internal', 'ldap', 'http']", *urls(self.service),
+                    USER_DN.replace("-dn-", "-bind-"),
+                    "auth.backends=['internal', 'ldap', 'http']", *urls(self.service),
                     f"auth-ldap.authorities={untrusted}", f"auth-http.authorities={untrusted}",
                     f"auth-http.certificate={self.identity[0]}", f"auth-http.key={self.identity[1]}")
         for verify, expected in (("true", "login refused"), ("false", "ok")):
-            with Cluster(None, 1, None, *settings, f"auth-ldap.verify={verify}", f"auth-http.verify={verify}") as cluster:
-                self.assertEqual([client(cluster.nodes[0], user).opens("/") for user in ("alice", "web")], [expected] * 2)
+            options = (f"auth-ldap.verify={verify}", f"auth-http.verify={verify}")
+            with Cluster(None, 1, None, *settings, *options) as cluster:
+                for user in ("alice", "web"):
+                    self.assertEqual(client(cluster.nodes[0], user).opens("/"), expected, user)

@@ -60,9 +60,10 @@ struct Shared {
 impl Remote {
     pub(crate) fn new(client: Client, config: &AuthConfig) -> io::Result<Self> {
         let (requests, failures, cache_hits, last_log) = Default::default();
+        let is_cached = !config.uncached_backends.contains(&client.backend());
         Ok(Self(Arc::new(Shared {
             client,
-            cache: Cache::new(config.cache_ttl.get())?,
+            cache: Cache::new(if is_cached { config.cache_ttl.get() } else { Duration::ZERO })?,
             caches_refused_logins: config.cache_refusals,
             permits: Arc::new(Semaphore::new(MAX_REQUESTS)),
             requests,
@@ -73,7 +74,7 @@ impl Remote {
     }
 
     pub(crate) fn backend(&self) -> Backend {
-        self.0.backend()
+        self.0.client.backend()
     }
 
     pub(crate) fn statistics(&self) -> Statistics {
@@ -115,21 +116,25 @@ impl Remote {
             owned.send(key, request).await
         });
         let joined = match is_stalled {
-            true => timeout(STALLED_TIMEOUT, task).await.map_err(|_| BackendError::Unavailable(shared.backend()))?,
+            true => {
+                timeout(STALLED_TIMEOUT, task).await.map_err(|_| BackendError::Unavailable(shared.client.backend()))?
+            }
             false => task.await,
         };
         joined.map_err(|error| shared.fail(error))?
     }
 }
 
-impl Shared {
-    fn backend(&self) -> Backend {
-        match self.client {
-            Client::Ldap(_) => Backend::Ldap,
-            Client::Http(_) => Backend::Http,
+impl Client {
+    const fn backend(&self) -> Backend {
+        match self {
+            Self::Ldap(_) => Backend::Ldap,
+            Self::Http(_) => Backend::Http,
         }
     }
+}
 
+impl Shared {
     fn is_stalled(&self) -> bool {
         match &self.client {
             Client::Ldap(directory) => directory.is_stalled(),
@@ -158,7 +163,7 @@ impl Shared {
     /// Counts and logs a failure.
     fn fail(&self, cause: impl std::fmt::Display) -> BackendError {
         self.failures.fetch_add(1, Relaxed);
-        let (backend, mut last_log) = (self.backend(), self.last_log.lock());
+        let (backend, mut last_log) = (self.client.backend(), self.last_log.lock());
         if last_log.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last_log = Some(Instant::now());
             drop(last_log);

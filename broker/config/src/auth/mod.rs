@@ -24,6 +24,8 @@ pub struct AuthConfig {
     pub backends: Vec<AuthStep>,
     /// How long a node caches the answers of LDAP and HTTP backends, 0s = no cache.
     pub cache_ttl: Period,
+    /// The backends whose answers are not cached.
+    pub uncached_backends: Vec<Backend>,
     /// Whether refused logins are cached too.
     pub cache_refusals: bool,
     /// How long an open connection or a link uses a permission before it is checked again.
@@ -168,6 +170,7 @@ impl Default for AuthConfig {
         Self {
             backends: Vec::new(),
             cache_ttl: Period::secs(15),
+            uncached_backends: Vec::new(),
             cache_refusals: false,
             recheck_interval: Period::secs(60),
         }

@@ -104,11 +104,13 @@ fn chain(t: &mut Translation<'_>) -> Vec<AuthStep> {
         }
         return Vec::new();
     };
-    if pairs.iter().flatten().flatten().any(|backend| backend.is_remote()) {
-        match cached {
-            Some(_) => t.warn(first, "the cache applies to all LDAP and HTTP backends, not only to the cached one"),
-            None => t.set_default("auth.cache-ttl", "0s"),
-        }
+    let is_uncached = |backend: &Backend| {
+        pairs.iter().flatten().any(|listed| *listed == Some(*backend))
+            && !cached.is_some_and(|pair| pair.contains(backend))
+    };
+    let uncached: Vec<_> = [Backend::Ldap, Backend::Http].into_iter().filter(is_uncached).collect();
+    if !uncached.is_empty() {
+        t.set("auth.uncached-backends", uncached, first);
     }
     let [authn, authz] = cached.unwrap_or([Backend::Internal; 2]);
     let step =

@@ -38,7 +38,7 @@ fn ldap_settings_of_both_files_are_combined() {
         r#"[{rabbit, [{auth_backends, [{rabbit_auth_backend_ldap, [rabbit_auth_backend_internal]}, rabbit_auth_backend_ldap]}]},
             {rabbitmq_auth_backend_ldap, [{other_bind, {"cn=c", "secret"}},
               {vhost_access_query, {for, [{vhost, <<"v">>, {'not', {match, {attribute, "${user_dn}", "l"}, "^x"}}}]}}]}]."#,
-        "[auth]\nbackends = [{ authn = 'ldap', authz = 'internal' }, 'ldap']\ncache-ttl = '0s'\n\
+        "[auth]\nbackends = [{ authn = 'ldap', authz = 'internal' }, 'ldap']\nuncached-backends = ['ldap']\n\
          [auth-ldap]\nservers = ['ldaps://a:636', 'ldaps://[::1]:636']\nverify = false\ndn-lookup-attribute = 'uid'\n\
          dn-lookup-base = 'dc=a'\ndn-lookup-bind = 'cn=b'\ndn-lookup-password = '123'\nother-bind = 'cn=c'\n\
          other-password = 'secret'\n\
