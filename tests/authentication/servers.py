@@ -55,11 +55,12 @@ def ldif(members: dict[str, list[str]]) -> str:
 class Directory(contextlib.AbstractContextManager):
     """slapd. Only bound users may read, and a bind with an empty password succeeds, as in Active Directory."""
 
-    def __init__(self, folder: pathlib.Path, tls: tuple[str, str] | None = None):
+    def __init__(self, folder: pathlib.Path, tls: tuple[str, str] | None = None, clients: pathlib.Path | None = None):
+        """`tls` is the certificate and its key. With `clients`, a certificate from that authority is required."""
         self.folder, self.port, self.tls_port = folder, free_port(), free_port()
         self.url = f"ldap://127.0.0.1:{self.port}"
         self.urls = f"{self.url} ldaps://127.0.0.1:{self.tls_port}" if tls else self.url
-        self.tls, self.generation = tls, 0
+        self.tls, self.clients, self.generation = tls, clients, 0
         self.start(MEMBERS)
 
     def start(self, members: dict[str, list[str]]) -> None:
@@ -70,6 +71,8 @@ class Directory(contextlib.AbstractContextManager):
         if self.tls:
             # Binds without TLS are rejected.
             lines += [f"TLSCertificateFile {self.tls[0]}", f"TLSCertificateKeyFile {self.tls[1]}", "security tls=1"]
+        if self.clients:
+            lines += [f"TLSCACertificateFile {self.clients}", "TLSVerifyClient demand"]
         lines += ["allow bind_anon_dn", "modulepath /usr/lib/ldap", "moduleload back_mdb", "database mdb",
                   f'suffix "{BASE}"', f"directory {data}", "dbnosync",
                   "access to attrs=userPassword by anonymous auth", "access to * by users read"]

@@ -209,7 +209,7 @@ class Rechecked(unittest.TestCase):
 
 
 class Cached(unittest.TestCase):
-    """One node that logs everything. Both backends need TLS, and the HTTP service needs a client certificate."""
+    """One node that logs everything. Both backends need TLS and a client certificate."""
 
     @classmethod
     def setUpClass(cls):
@@ -217,7 +217,7 @@ class Cached(unittest.TestCase):
         cls.authority = Authority(cls.folder)
         cls.server = cls.authority.sign("server", "/CN=localhost")
         cls.identity = cls.authority.sign("web", "/CN=web-cert")
-        cls.directory = cls.enterClassContext(Directory(cls.folder, cls.server))
+        cls.directory = cls.enterClassContext(Directory(cls.folder, cls.server, cls.authority.certificate))
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=cls.authority.certificate)
         tls.load_cert_chain(*cls.server)
         tls.verify_mode = ssl.CERT_REQUIRED
@@ -228,6 +228,7 @@ class Cached(unittest.TestCase):
             "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
             trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
+            f"auth-ldap.certificate={cls.identity[0]}", f"auth-ldap.key={cls.identity[1]}",
             USER_DN, *QUERIES, *urls(cls.service), "auth-http.method=get", f"auth-http.authorities={trusted}",
             f"auth-http.certificate={cls.identity[0]}", f"auth-http.key={cls.identity[1]}", "auth-http.timeout='1m'",
             f"tls.listen=127.0.0.1:{cls.tls_port}", f"tls.certificate={cls.server[0]}", f"tls.key={cls.server[1]}",
@@ -299,9 +300,10 @@ class Cached(unittest.TestCase):
 
     def test_servers_are_verified(self):
         """The certificate is for 127.0.0.1, but its authority is not trusted. The second node does not verify."""
+        directory = self.enterContext(Directory(self.folder, self.server))
         (self.folder / "other").mkdir()
         untrusted = Authority(self.folder / "other").certificate
-        settings = (f"auth-ldap.servers=['ldaps://127.0.0.1:{self.directory.tls_port}']",
+        settings = (f"auth-ldap.servers=['ldaps://127.0.0.1:{directory.tls_port}']",
                     "auth-ldap.dn-lookup-attribute=mail",
                     f"auth-ldap.dn-lookup-base='{PEOPLE}'", "auth-ldap.user-dn-pattern='user0@example.com'",
                     USER_DN.replace("-dn-", "-bind-"),

@@ -167,7 +167,7 @@ impl Shared {
         if last_log.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last_log = Some(Instant::now());
             drop(last_log);
-            warn!(%backend, cause = cause.to_string(), "authentication backend failed: its users are refused");
+            warn!(%backend, cause = warren_tls::explain(cause), "authentication backend failed: its users are refused");
         }
         BackendError::Unavailable(backend)
     }

@@ -62,6 +62,8 @@ impl Evaluation<'_, '_> {
                 }
                 Condition::Match(texts, patterns) => {
                     let (texts, patterns) = (self.values(texts, false).await?, self.values(patterns, true).await?);
+                    // A pattern from an attribute may be invalid.
+                    let patterns = patterns.filter(|all| all.iter().all(|pattern| Pattern::check(pattern).is_ok()));
                     let matches = |text: &str, pattern: &str| Pattern::new(pattern).is_match(text);
                     Ok(texts.zip(patterns).map(|(texts, patterns)| any_pair(&texts, &patterns, matches)))
                 }

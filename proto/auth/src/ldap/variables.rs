@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use ldap3::dn_escape;
+use warren_catalog::Pattern;
 use warren_config::auth::{Template, Variable};
 
 use crate::request::{Question, ResourceKind};
@@ -52,7 +53,7 @@ impl<'a> Variables<'a> {
 
     /// Fills a regular expression.
     pub(super) fn pattern(&self, template: &Template) -> Option<String> {
-        template.fill(|variable| self.get(variable).map(|value| regex_syntax::escape(value).into()))
+        template.fill(|variable| self.get(variable).map(|value| Pattern::escape(value).into()))
     }
 }
 
