@@ -69,7 +69,11 @@ impl Transport for Socket {
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
         self.stream.set_write_timeout(timeout.not_zero().map(|left| *left))?;
-        self.stream.write_all(&self.buffers.output()[..amount]).map_err(|error| failure(error, timeout))
+        match self.stream.write_all(&self.buffers.output()[..amount]) {
+            // The node may respond and close without reading the body. Its response can still be read.
+            Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => Ok(()),
+            written => written.map_err(|error| failure(error, timeout)),
+        }
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
@@ -87,5 +91,31 @@ impl Transport for Socket {
     /// Connecting costs little, so connections are not reused.
     fn is_open(&mut self) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::os::unix::net::UnixListener;
+    use std::time::Duration;
+
+    use crate::Client;
+
+    #[test]
+    fn a_response_is_read_although_the_node_skips_the_body() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let node = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+        });
+        // The body exceeds the socket's buffer, so the node closes while the client writes.
+        let client = Client::over_socket(&path, Duration::from_secs(60));
+        client.post_text::<()>("/", "x".repeat(8 << 20)).unwrap();
+        node.join().unwrap();
     }
 }

@@ -28,6 +28,9 @@ pub(crate) enum Needs {
     Nothing,
     /// The process answers, but may still be starting.
     Process,
+    /// The node has started, or waits for nodes that do not run yet. Health checks accept both, because
+    /// orchestrators start the next node only when this one is healthy.
+    Ready,
     /// The node has finished its start.
     Started,
 }

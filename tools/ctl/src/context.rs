@@ -38,9 +38,10 @@ impl Context {
         let node = Node::locate(&arguments, timeout)?;
         let status = match command.needs {
             Needs::Nothing => NodeStatus { name: node.environment.node_name(), ..NodeStatus::default() },
-            Needs::Process | Needs::Started => node.status()?,
+            Needs::Process | Needs::Ready | Needs::Started => node.status()?,
         };
-        if command.needs == Needs::Started && status.is_starting {
+        let must_be_started = command.needs == Needs::Started || command.needs == Needs::Ready && !status.awaits_peers;
+        if must_be_started && status.is_starting {
             let reason = status.not_serving.unwrap_or_default();
             return Err(Error::Usage(format!(
                 "This command requires a started node: {reason}. Wait for it with `rabbitmqctl await_startup`."

@@ -35,6 +35,8 @@ pub struct NodeStatus {
     pub is_starting: bool,
     /// Why the node does not serve clients, apart from maintenance mode.
     pub not_serving: Option<String>,
+    /// Whether the node can serve only after more nodes have been started, which `/health/ready` accepts.
+    pub awaits_peers: bool,
     /// Whether the node is in maintenance mode.
     pub is_under_maintenance: bool,
     /// The RabbitMQ version that the node announces.

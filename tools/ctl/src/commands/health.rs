@@ -15,7 +15,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("ping", "Checks that the node's process responds", ping)
         .needs(Needs::Process)
         .banner("Will ping {node}. This only checks if the OS process is running and responds on its control socket."),
-    command("check_running", "Checks that the node has started and reaches a majority", |c| serving(c, RUNNING))
+    command("check_running", "Checks that the node serves clients or awaits its peers", |c| serving(c, RUNNING))
         .needs(Needs::Process)
         .banner("Checking if RabbitMQ is running on node {node} ..."),
     command("is_running", "Reports whether the node has started and reaches a majority", is_running)
@@ -25,18 +25,24 @@ pub(super) const COMMANDS: &[Command] = &[
         .needs(Needs::Process)
         .banner("Asking node {node} for its boot status ..."),
     command("node_health_check", "Same as check_running", |c| serving(c, "Health check passed"))
+        .needs(Needs::Ready)
         .banner("Checking health of node {node} ..."),
     command("check_virtual_hosts", "Checks that the virtual hosts are available", |c| {
-        serving(c, "Node {node} reported all vhosts as running")
+        check(c, "/api/health/checks/virtual-hosts")?;
+        c.passed("Node {node} reported all vhosts as running")
     })
     .banner("Checking if all vhosts are running on node {node} ..."),
     command("check_alarms", "Fails if any node has a memory or disk alarm", |c| check_alarms(c, false))
+        .needs(Needs::Ready)
         .banner("Asking node {node} to report any local resource alarms ..."),
     command("check_local_alarms", "Fails if this node has a memory or disk alarm", |c| check_alarms(c, true))
+        .needs(Needs::Ready)
         .banner("Asking node {node} to report any local resource alarms ..."),
     command("alarms", "Lists the memory and disk alarms", list_alarms)
+        .needs(Needs::Ready)
         .banner("Asking node {node} to report any known resource alarms ..."),
-    command("check_port_connectivity [--address=<ip>]", "Connects to each of the node's listeners", connectivity),
+    command("check_port_connectivity [--address=<ip>]", "Connects to each of the node's listeners", connectivity)
+        .needs(Needs::Ready),
     command("check_port_listener <port>", "Checks that the node listens on a port", |c| {
         check(c, &api("health/checks/port-listener", &[c.arguments.at(0)])?)?;
         c.passed("A listener for port {0} is running on node {node}.")
@@ -74,14 +80,16 @@ fn ping(context: &Context) -> Result {
     context.report("Ping succeeded")
 }
 
-fn require_serving(context: &Context) -> Result {
+fn require_ready(context: &Context) -> Result {
     let (name, reason) = (&context.status.name, context.status.not_serving.as_ref());
+    let reason = reason.filter(|_| !context.status.awaits_peers);
     reason.map_or(Ok(()), |reason| Err(Error::Unavailable(format!("Node {name} does not serve clients: {reason}"))))
 }
 
 fn serving(context: &Context, passed: &str) -> Result {
-    require_serving(context)?;
-    context.passed(passed)
+    require_ready(context)?;
+    let waiting = "Node {node} is running, and will serve clients when more nodes have been started";
+    context.passed(if context.status.awaits_peers { waiting } else { passed })
 }
 
 fn is_running(context: &Context) -> Result {
@@ -156,7 +164,7 @@ fn connectivity(context: &Context) -> Result {
     let address = address.map_err(|error| Error::Usage(format!("Invalid value for --address: {error}")))?;
     let using = address.map(|address| format!(" using {address} for node IP address")).unwrap_or_default();
     context.inform(&format!("Testing TCP connections to all active listeners on node {{node}}{using} ..."))?;
-    require_serving(context)?;
+    require_ready(context)?;
     let mut ports = std::collections::BTreeSet::new();
     for (_, listener) in &context.status.listeners {
         let own = match listener.ip() {

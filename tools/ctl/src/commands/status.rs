@@ -12,9 +12,12 @@ use crate::node::api;
 use crate::table::{Format, Table};
 
 pub(super) const COMMANDS: &[Command] = &[
-    command("status [--unit=<unit>]", "Shows the node's status", status).banner("Status of node {node} ..."),
+    command("status [--unit=<unit>]", "Shows the node's status", status)
+        .needs(Needs::Ready)
+        .banner("Status of node {node} ..."),
     command("cluster_status", "Shows the cluster's nodes", cluster_status).banner("Cluster status of node {node} ..."),
     command("listeners", "Lists the node's listeners", listeners)
+        .needs(Needs::Ready)
         .banner("Asking node {node} to report its protocol listeners ..."),
     command("memory_breakdown [--unit=<unit>]", "Shows the node's memory use", memory_breakdown)
         .banner("Reporting memory breakdown on node {node}..."),

@@ -78,6 +78,7 @@ async fn status(Shared(api): Shared<Api>, Extension(local): Node) -> Json<NodeSt
         rabbitmq_version: api.cluster.rabbitmq_version().to_owned(),
         cluster,
         is_starting: api.control.is_starting(),
+        awaits_peers: not_serving.is_some() && !api.cluster.is_stopping() && api.control.awaits_peers(),
         not_serving,
         is_under_maintenance: api.clients.is_under_maintenance(),
         uptime: stats.uptime.as_secs(),
