@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint docs spring pika-queues pika-failover page pika-links packages authorization delivery \
-	authentication drop-in drill conformance-recorded manual clients fuzz alerts
+	authentication drop-in drill conformance-recorded ctl manual clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
@@ -177,6 +177,23 @@ authentication: build ## Test the LDAP and HTTP authentication backends, and com
 	@deploy/prerequisites.sh python
 	@deploy/prerequisites.sh ldap
 	tests/authentication/run.sh "$(WARREN)"
+
+.PHONY: ctl
+ctl: build ## Test rabbitmqctl and its siblings, and compare them with the recordings of RabbitMQ's
+	@deploy/prerequisites.sh python
+	tests/ctl/run.sh "$(WARREN)"
+
+.PHONY: ctl-tools
+ctl-tools: build ## Run Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)
+	@deploy/prerequisites.sh python
+	@deploy/prerequisites.sh ctl-tools
+	tests/ctl/run.sh "$(WARREN)" --pattern tools.py
+
+.PHONY: ctl-recording
+ctl-recording: ## Record the commands of RabbitMQ 4.2 and 3.10 again (about 10 minutes; needs micromamba)
+	@deploy/prerequisites.sh python
+	tests/ctl/run.sh --record 4.2
+	tests/ctl/run.sh --record 3.10
 
 .PHONY: clients
 clients: build ## Test third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq
+# and says which. Usage: prerequisites.sh build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq
 set -euo pipefail
 
 what=${1:-build}
@@ -90,11 +90,15 @@ packages)
     need lintian lintian
     need mmdebstrap mmdebstrap
     ;;
+ctl-tools)
+    need ansible-playbook ansible
+    need check_rabbitmq_server nagios-plugins-rabbitmq
+    ;;
 rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
 *)
-    echo "usage: $0 build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|rabbitmq" >&2
+    echo "usage: $0 build|python|ldap|rust|clients|java|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq" >&2
     exit 2
     ;;
 esac

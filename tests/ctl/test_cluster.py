@@ -1,0 +1,127 @@
+"""The commands in a cluster of three nodes that run as `warren server`."""
+
+import json
+import subprocess
+import unittest
+import urllib.error
+
+import pika
+from cluster import WARREN, Cluster, Node, eventually, in_sync
+from fixtures import link_programs
+from script import Target
+
+
+class InCluster(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(None, 3, None, 'control.socket="control.sock"'))
+        self.programs = link_programs(self.cluster.data / "bin")
+        self.first, self.second, self.third = self.cluster.nodes
+
+    def run_at(self, node: Node, *words: str) -> subprocess.CompletedProcess:
+        environment = {"WARREN_CONFIG": str(node.folder / "config.toml"), "SYS_PREFIX": str(node.folder)}
+        return Target(node.folder, self.programs, environment).run(["rabbitmqctl", "--silent", *words])
+
+    def ctl(self, node: Node, *words: str, status: int = 0) -> list[str]:
+        ended = self.run_at(node, *words)
+        self.assertEqual(ended.returncode, status, f"{words}: {ended.stderr}")
+        return ended.stdout.splitlines()
+
+    def assert_closed(self, connection: pika.BlockingConnection, reason: str) -> None:
+        with self.assertRaisesRegex(pika.exceptions.ConnectionClosedByBroker, reason):
+            eventually("closed", lambda: connection.process_data_events(0.05))
+
+    def test_the_operator_reaches_all_nodes_and_needs_no_user(self):
+        connection = pika.BlockingConnection(self.third.parameters())
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare("source", durable=True)
+        channel.basic_publish("", "source", b"one")
+        [line] = self.ctl(self.first, "list_connections", "pid", "node")
+        pid, node = line.split("\t")
+        self.assertEqual(node, self.third.name)
+        self.assertEqual(self.ctl(self.first, "close_all_connections", "local only"), ["Closed 0 connections"])
+        self.ctl(self.first, "close_connection", pid, "by pid")
+        self.assert_closed(connection, "by pid")
+
+        self.ctl(self.first, "delete_user", "guest")
+        self.assertRegex((self.first.folder / "log").read_text(), r"DELETE /api/users/guest.*control-socket")
+        shovel = {"src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "destination"}
+        self.ctl(self.second, "set_parameter", "shovel", "move", json.dumps(shovel))
+        for node in self.cluster.nodes:
+            eventually("moved", lambda node=node: self.ctl(node, "list_queues") == ["destination\t1", "source\t0"])
+        self.assertIn("running", self.ctl(self.third, "shovel_status")[0])
+        self.ctl(self.third, "restart_shovel", "move")
+        self.ctl(self.third, "delete_shovel", "move")
+        self.ctl(self.first, "purge_queue", "destination")
+        self.assertIn("destination\t0", self.ctl(self.second, "list_queues"))
+
+        self.ctl(self.first, "-n", f"rabbit@{self.first.name}", "ping")
+        self.ctl(self.first, "-n", f"rabbit@{self.second.name}", "stop", status=69)
+        self.ctl(self.first, "join_cluster", f"rabbit@{self.second.name}")
+        self.third.kill()
+        eventually("forgotten", lambda: not self.run_at(self.first, "forget_cluster_node", "rabbit@node-3").returncode)
+        status = json.loads(self.ctl(self.first, "cluster_status", "--formatter", "json")[0])
+        self.assertEqual(status["disk_nodes"], ["node-1", "node-2"])
+
+    def test_the_api_accepts_rabbitmq_node_names(self):
+        for path in ("nodes/{}", "nodes/{}/memory", "nodes/{}/drain", "healthchecks/node/{}", "auth/attempts/{}"):
+            with self.subTest(path):
+                self.first.get("/api/" + path.format("rabbit%40node-2"))
+                with self.assertRaises(urllib.error.HTTPError) as missing:
+                    self.first.get("/api/" + path.format("rabbit%40node-9"))
+                missing.exception.close()
+        self.assertIn("mem_used", self.first.get("/api/nodes/rabbit@node-2"))
+        removed = subprocess.run([WARREN, "node", "decommission", "rabbit@node-3", "--node", self.first.http],
+                                 capture_output=True, text=True, check=False)
+        self.assertIn("node-3 is removed", removed.stdout, removed.stderr)
+        self.assertEqual(len(self.first.get("/api/nodes")["nodes"]), 2)
+
+    def test_a_node_that_has_lost_its_majority_fails_the_checks(self):
+        self.second.kill()
+        self.third.kill()
+        eventually("unhealthy", lambda: self.run_at(self.first, "check_running").returncode == 69)
+        self.ctl(self.first, "check_port_connectivity", status=69)
+        self.ctl(self.first, "ping")
+        self.ctl(self.first, "status")
+
+    def test_a_rolling_restart(self):
+        queues = [f"q{number}" for number in range(6)]
+        connection = pika.BlockingConnection(self.second.parameters())
+        for name in queues:
+            connection.channel().queue_declare(name, durable=True, arguments={"x-queue-type": "quorum"})
+
+        def await_replicas() -> None:
+            for name in queues:
+                eventually("in sync", in_sync(self.first, name, 3))
+
+        def leaders() -> list[str]:
+            return self.ctl(self.first, "list_queues", "leader")
+
+        await_replicas()
+        replicas = json.loads("".join(self.ctl(self.first, "quorum_status", "q0", "--formatter", "json")))
+        self.assertEqual(sorted(row["Raft State"] for row in replicas), ["follower", "follower", "leader"])
+        self.ctl(self.second, "await_online_quorum_plus_one")
+        self.ctl(self.second, "drain")
+        self.assert_closed(connection, "maintenance mode")
+        eventually("moved", lambda: self.second.name not in leaders())
+        self.assertRaises(pika.exceptions.AMQPConnectionError, pika.BlockingConnection, self.second.parameters())
+        with self.assertRaises(urllib.error.HTTPError) as not_ready:
+            self.second.get("/health/ready")
+        not_ready.exception.close()
+        self.ctl(self.second, "revive")
+        pika.BlockingConnection(self.second.parameters()).close()
+
+        self.ctl(self.second, "drain")
+        self.ctl(self.second, "shutdown")
+        eventually("critical", lambda: self.run_at(self.first, "check_if_node_is_quorum_critical").returncode == 69)
+        self.ctl(self.first, "await_online_quorum_plus_one", "--timeout", "5", status=69)
+        self.cluster.run(self.second)
+        self.ctl(self.second, "await_startup")
+        self.ctl(self.first, "await_online_nodes", "3")
+        eventually("revived", lambda: not self.first.get("/api/nodes/node-2/drain")["drained"])
+        await_replicas()
+        self.ctl(self.first, "rebalance", "stream")
+        self.ctl(self.first, "rebalance", "all", "--queue-pattern", "^other")
+        self.assertNotIn(self.second.name, leaders())
+        self.ctl(self.first, "rebalance", "quorum", "--vhost-pattern", "^/$")
+        self.assertIn(self.second.name, leaders())
