@@ -20,8 +20,8 @@ from servers import GROUPS, MEMBERS, PEOPLE, READER, Directory, Service, passwor
 USER_DN = f"auth-ldap.user-dn-pattern='uid=${{username}},{PEOPLE}'"
 QUERIES = (
     f"auth-ldap.vhost-access={{ in-group = 'cn=${{vhost}}-users,{GROUPS}' }}",
-    f"auth-ldap.resource-access={{ or = [{{ in-group = 'cn=writers,{GROUPS}' }}, "
-    "{ match = ['${name}', '^${username}-'] }] }",
+    (f"auth-ldap.resource-access={{ or = [{{ in-group = 'cn=writers,{GROUPS}' }}, "
+     "{ match = ['${name}', '^${username}-'] }] }"),
     f"auth-ldap.tags={{ management = true, policymaker = {{ in-group = 'cn=writers,{GROUPS}' }} }}",
 )
 TOKEN_KEY = b"k" * 32
@@ -228,6 +228,7 @@ class Cached(unittest.TestCase):
             "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
             trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
+            "auth-ldap.timeout='1m'",
             f"auth-ldap.certificate={cls.identity[0]}", f"auth-ldap.key={cls.identity[1]}",
             USER_DN, *QUERIES, *urls(cls.service), "auth-http.method=get", f"auth-http.authorities={trusted}",
             f"auth-http.certificate={cls.identity[0]}", f"auth-http.key={cls.identity[1]}", "auth-http.timeout='1m'",
