@@ -141,9 +141,11 @@ impl Acceptor {
                     continue;
                 }
             };
+            // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
+            let address = SocketAddr::new(address.ip().to_canonical(), address.port());
             // Reserved here, because more clients may be accepted before the task runs.
             let Some(permit) = self.clients.reserve_socket() else {
-                refused::log(None, address.ip().to_canonical(), "too many pending handshakes");
+                refused::log(None, address.ip(), "too many pending handshakes");
                 continue;
             };
             let acceptor = Arc::clone(self);
