@@ -44,3 +44,17 @@ tests:
             exp_annotations:
               summary: b is down
               runbook: Start the node; other nodes lead its queues meanwhile. If its disk is lost, start it with an empty data directory.
+
+  - name: a certificate has less than two weeks left
+    interval: 1m
+    input_series:
+      - {series: 'warren_certificate_expiry_timestamp_seconds{instance="a", file="soon.pem"}', values: 1000000x10}
+      - {series: 'warren_certificate_expiry_timestamp_seconds{instance="a", file="later.pem"}', values: 2000000x10}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: WarrenCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, file: soon.pem}
+            exp_annotations:
+              summary: A certificate in soon.pem on a expires within two weeks
+              runbook: Replace the file. The node reloads it within seconds, or logs why it keeps the old certificate.

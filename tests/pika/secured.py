@@ -1,6 +1,7 @@
 """TLS to the broker: certificates of a test's own authority, made with openssl; logins by
 certificate (EXTERNAL); a certificate renewed while the broker runs."""
 
+import json
 import pathlib
 import shutil
 import socket
@@ -8,6 +9,8 @@ import ssl
 import subprocess
 import tempfile
 import unittest
+import urllib.error
+import urllib.request
 
 import pika
 from cluster import WARREN, Cluster, eventually, free_port
@@ -147,6 +150,51 @@ class Secured(unittest.TestCase):
                               timeout=60)
         self.assertNotEqual(told.returncode, 0)
         self.assertIn("missing.pem", told.stdout + told.stderr)
+
+
+class OpenSslDefaults(unittest.TestCase):
+    """An RSA key with a password and certificates without extensions, as older OpenSSL tutorials create them."""
+
+    def test_both_listeners_serve_them_and_report_their_expiry(self):
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
+        authority = Authority(folder)
+        authority.openssl("genrsa", "-traditional", "-aes128", "-passout", "pass:sesame", "-out", "key.pem", "2048")
+        authority.openssl("req", "-new", "-key", "key.pem", "-passin", "pass:sesame", "-subj", "/CN=guest", "-out", "csr")
+        authority.openssl("x509", "-req", "-in", "csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
+                          "-CAcreateserial", "-days", "30", "-out", "own.pem")
+        (folder / "password").write_text("sesame\n")
+        amqps, https = free_port(), free_port()
+        options = (f"certificate={folder}/own.pem", f"key={folder}/key.pem", f"key-password-file={folder}/password",
+                   f"authorities={authority.certificate}", "client-certificates=required")
+        cluster = self.enterContext(Cluster(
+            None, 1, None, f"tls.listen=127.0.0.1:{amqps}", "tls.login-from=common-name",
+            f"http.tls-listen=127.0.0.1:{https}", 'http.versions=["tlsv1.2"]',
+            *(f"{section}.{option}" for section in ("tls", "http") for option in options),
+        ))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.load_verify_locations(authority.certificate)
+        health = f"https://127.0.0.1:{https}/health"
+        with self.assertRaises(OSError, msg="without a client certificate"):
+            urllib.request.urlopen(health, context=context, timeout=30)
+        context.load_cert_chain(folder / "own.pem", folder / "key.pem", "sesame")
+        urllib.request.urlopen(health, context=context, timeout=30).close()
+        with socket.create_connection(("127.0.0.1", https)) as plain, context.wrap_socket(plain) as secured:
+            self.assertEqual(secured.version(), "TLSv1.2")
+        pika.BlockingConnection(pika.ConnectionParameters(
+            "127.0.0.1", amqps, credentials=pika.credentials.ExternalCredentials(), ssl_options=pika.SSLOptions(context),
+        )).close()
+
+        # Only the CA expires within a week. The node still uses it, whatever its file contains now.
+        authority.certificate.write_text("broken")
+        node = cluster.nodes[0]
+        with self.assertRaises(urllib.error.HTTPError) as failure:
+            node.get("/api/health/checks/certificate-expiration/1/weeks")
+        with failure.exception as response:
+            expired = json.load(response)["expired"]
+        found = [(row["port"], len(row["certfile_expires_on"]), len(row["cacertfile_expires_on"])) for row in expired]
+        self.assertEqual(found, [(amqps, 0, 1), (https, 0, 1)])
+        self.assertEqual(node.text("/metrics").count("warren_certificate_expiry_timestamp_seconds{"), 4)
 
 
 if __name__ == "__main__":

@@ -136,7 +136,10 @@ async fn only_valid_tokens_of_known_issuers_are_accepted() {
         (good(json!({"nbf": "soon"})), "the token is not valid yet (nbf): check the clocks"),
         (good(json!({"aud": "other"})), audience),
         (good(json!({"aud": null})), audience),
-        (good(json!({"iss": "you"})), "the token's issuer (iss) is not 'me'"),
+        (
+            good(json!({"iss": "you"})),
+            "the token's issuer (iss) is not 'me': to accept another, list it in oauth.additional-issuers",
+        ),
         (stranger.token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
         (Issuer::new("two").token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
         (confused, "the token is signed with an unknown key"),

@@ -38,6 +38,7 @@ async fn metrics_are_public_and_include_queues() {
         "warren_serving 1",
         "warren_connections 3",
         "warren_lease_left_seconds 0.5",
+        "warren_certificate_expiry_timestamp_seconds{protocol=\"https\",file=\"server.pem\"} 2000000000",
         "warren_node_alarm{node=\"here\",alarm=\"disk\"} 1",
         "warren_queue_messages_ready{vhost=\"/\",queue=\"orders\"} 5",
         "warren_messages_ready 5",
