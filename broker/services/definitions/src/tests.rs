@@ -334,6 +334,8 @@ async fn an_export_warns_about_everything_that_rabbitmq_cannot_use() {
         "policies": [{"vhost": "/", "name": "traced", "pattern": "^t", "definition": {"trace": true}}],
         "queues": [{"vhost": "/", "name": "grouped", "arguments": {"x-message-groups": true}}],
         "exchanges": [{"vhost": "/", "name": "dice", "type": "x-random"}],
+        "parameters": [{"vhost": "/", "component": "shovel", "name": "s",
+                        "value": {"src-uri": "amqp://a", "src-queue": "q", "dest-uri": "amqp://b", "src-consumer-name": "c"}}],
     });
     import(&cluster, &own).await;
     let warnings = warnings().unwrap();
@@ -344,6 +346,7 @@ async fn an_export_warns_about_everything_that_rabbitmq_cannot_use() {
         "rejects `ha-` keys",
         "min-in-sync",
         "policy key `trace`",
+        "link key `src-consumer-name`",
         "argument `x-message-groups`",
         "enable rabbitmq_random_exchange",
     ] {

@@ -13,9 +13,14 @@ use crate::{native, policies};
 /// How many objects one warning names.
 const MAX_OBJECTS: usize = 100;
 
-/// The policy keys that RabbitMQ 4.2 lacks. With the prefix `x-`, most are also queue arguments.
-const OWN_KEYS: [&str; 8] = [
-    "trace",
+/// The policy keys that RabbitMQ 4.2 lacks, besides [`OWN_FEATURES`].
+const OWN_KEYS: [&str; 2] = ["trace", "quorum-initial-group-size"];
+
+/// The keys of shovels and upstreams that RabbitMQ 4.2 lacks.
+const LINK_KEYS: [&str; 4] = ["ha-policy", "src-consumer-name", "src-delete-after-duration", "delete-after-duration"];
+
+/// The settings that RabbitMQ 4.2 has neither as policy keys nor, with the prefix `x-`, as queue arguments.
+const OWN_FEATURES: [&str; 7] = [
     "message-groups",
     "message-group-key",
     "partitions",
@@ -26,7 +31,8 @@ const OWN_KEYS: [&str; 8] = [
 ];
 
 /// The keys that RabbitMQ 4.2 accepts in an operator policy.
-const OPERATOR_KEYS: [&str; 10] = [
+const OPERATOR_KEYS: [&str; 11] = [
+    "queue-master-locator",
     "expires",
     "message-ttl",
     "max-length",
@@ -78,7 +84,7 @@ pub fn attach_warnings(catalog: &State, definitions: &mut Value) {
             warnings.policy(catalog, policy, settings);
         }
     }
-    rows("parameters").for_each(|row| warnings.plugin(&named(text(row, "component"), row), text(row, "component")));
+    rows("parameters").for_each(|row| warnings.parameter(row));
     rows("exchanges").for_each(|row| warnings.plugin(&named("exchange", row), text(row, "type")));
     rows("queues").for_each(|row| warnings.queue(row));
     if !warnings.0.is_empty() {
@@ -144,6 +150,14 @@ impl Warnings {
         }
     }
 
+    fn parameter(&mut self, row: &Value) {
+        let object = &named(text(row, "component"), row);
+        self.plugin(object, text(row, "component"));
+        for key in LINK_KEYS.iter().filter(|key| row["value"].get(key).is_some()) {
+            self.add(object, &format!("RabbitMQ 4.2 rejects the link key `{key}`"), "Remove the key from the file");
+        }
+    }
+
     fn policy(&mut self, catalog: &State, policy: &Policy, settings: &Map<String, Value>) {
         let kind = if policy.operator { "operator policy" } else { "policy" };
         let object = &format!("{kind} '{}' in '{}'", policy.name, policy.vhost);
@@ -156,10 +170,14 @@ impl Warnings {
             self.plugin(object, key);
             if key == "federation-upstream-pattern" {
                 self.pattern(object, value.as_str().unwrap_or_default());
+            } else if key == "queue-leader-locator" && value == "min-masters" {
+                self.add(object, "RabbitMQ 4.2 rejects the leader locator `min-masters`", "Replace it with `balanced`");
             } else if key.starts_with("ha-") {
                 let fix = "For RabbitMQ 4, remove the keys from the file and use quorum queues";
                 self.add(object, "RabbitMQ 4 has no mirrored classic queues, and rejects `ha-` keys", fix);
-            } else if OWN_KEYS.contains(&key.as_str()) || policy.operator && !OPERATOR_KEYS.contains(&key.as_str()) {
+            } else if OWN_KEYS.iter().chain(&OWN_FEATURES).any(|own| own == key)
+                || policy.operator && !OPERATOR_KEYS.contains(&key.as_str())
+            {
                 self.add(
                     object,
                     &format!("RabbitMQ 4.2 rejects the {kind} key `{key}`"),
@@ -176,8 +194,7 @@ impl Warnings {
 
     fn queue(&mut self, row: &Value) {
         let arguments = row["arguments"].as_object().into_iter().flat_map(Map::keys);
-        for argument in arguments
-            .filter(|name| name.strip_prefix("x-").is_some_and(|key| key != "trace" && OWN_KEYS.contains(&key)))
+        for argument in arguments.filter(|name| name.strip_prefix("x-").is_some_and(|key| OWN_FEATURES.contains(&key)))
         {
             let fix = "Check that the queue's applications work without that feature";
             self.add(&named("queue", row), &format!("RabbitMQ 4.2 ignores the argument `{argument}`"), fix);
