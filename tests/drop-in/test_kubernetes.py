@@ -24,9 +24,8 @@ class Kubernetes(Case):
         publish(broker.pods[2], "orders", b"kept", login=ADMIN)
         broker.delete(0)
         self.wait_for_cluster(broker.up().pods.values(), ADMIN)
-        # After a complete shutdown, the first pod must become ready without a majority.
-        for ordinal in (2, 1, 0):
-            broker.delete(ordinal)
+        # The first pod must become ready without a majority, or the others are never created.
+        broker.lose_power()
         self.wait_for_cluster(broker.up().pods.values(), ADMIN)
         self.assertEqual(receive(broker.pods[0], "orders", login=ADMIN), b"kept")
 

@@ -47,6 +47,13 @@ class StatefulSet:
         pod.stop()
         self.network.remove_host(pod.host)
 
+    def lose_power(self) -> None:
+        """Kills all pods, and keeps their claims."""
+        while self.pods:
+            _, pod = self.pods.popitem()
+            pod.kill()
+            self.network.remove_host(pod.host)
+
     def create(self, ordinal: int) -> None:
         name, service = f"{self.name}-{ordinal}", self.spec["serviceName"]
         assert self.objects["Service", service]["spec"]["clusterIP"] == "None"
