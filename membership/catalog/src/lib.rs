@@ -92,6 +92,9 @@ pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Ver
 pub use value::{Arguments, Value};
 pub use version::VERSION;
 
+/// Debug builds check the invariants after each command while there are at most this many queues.
+const CHECKED_QUEUES: usize = 50;
+
 /// The state that the cluster has agreed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
@@ -142,7 +145,10 @@ impl State {
     pub fn apply(&mut self, command: &Command) -> (Result<Outcome, Refusal>, Vec<Change>) {
         let mut changes = Vec::new();
         let result = self.apply_into(command, &mut changes);
-        debug_assert_eq!(self.check_invariants(), Ok(()));
+        // The check visits every queue, which would make large batches time out in the tests of other crates.
+        if cfg!(test) || self.queues.len() <= CHECKED_QUEUES {
+            debug_assert_eq!(self.check_invariants(), Ok(()));
+        }
         (result, changes)
     }
 }

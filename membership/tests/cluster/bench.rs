@@ -2,12 +2,14 @@
 
 use std::time::Instant;
 
-use crate::cluster::{Cluster, vhost};
+use warren_membership::Timing;
+
+use crate::cluster::{Cluster, PATIENCE, eventually, vhost};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_declares_share_entries() {
     const DECLARES: u64 = 400;
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with(3, Timing { propose: PATIENCE, ..Timing::default() }).await;
     let leader = cluster.raft_leader().await;
     let node = &cluster.nodes[(leader + 1) % 3];
     node.propose(vhost("/")).await.unwrap();
@@ -26,5 +28,7 @@ async fn concurrent_declares_share_entries() {
     let entries = *applied.borrow() - first;
     println!("{DECLARES} declares in {:?} and {entries} entries", begun.elapsed());
     assert!(entries < DECLARES / 4, "{entries} entries");
-    assert!(cluster.nodes.iter().all(|node| node.membership().state().queues().len() as u64 == DECLARES));
+    // A starved node loses its lease, and the declares then do not wait for it.
+    let is_complete = || cluster.nodes.iter().all(|node| node.membership().state().queues().len() as u64 == DECLARES);
+    eventually("all queues on all nodes", is_complete).await;
 }
