@@ -71,4 +71,11 @@ fn a_drill_that_loses_the_majority_does_not_report_replicas_in_sync() {
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(log.contains("kill -9") && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
     assert!(!output.status.success());
+    for node in [1, 2, 3].map(Node) {
+        let pid = cluster.pid(node).unwrap().as_raw_nonzero();
+        assert!(
+            std::fs::exists(format!("/proc/{pid}/cwd")).unwrap(),
+            "`cluster down` would miss the restarted {node:?}"
+        );
+    }
 }

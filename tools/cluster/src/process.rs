@@ -43,7 +43,7 @@ pub(crate) fn start(node: &Node) -> Result<Child, ClusterError> {
 /// Starts a node through a wrapper that executes it, such as `ip netns exec NAME`.
 ///
 /// # Errors
-/// The log cannot be opened, or the program cannot be run.
+/// The log or the pid file cannot be written, or the program cannot be run.
 pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterError> {
     let path = node.log_file();
     let open = || OpenOptions::new().create(true).append(true).open(&path);
@@ -57,7 +57,7 @@ pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterErr
     if !command.is_empty() {
         server.args(rest).arg(&program);
     }
-    server
+    let child = server
         .arg("server")
         .arg("--config")
         .arg(node.config_file())
@@ -66,7 +66,10 @@ pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterErr
         .stderr(log()?)
         .process_group(0)
         .spawn()
-        .map_err(ClusterError::file("run", &program))
+        .map_err(ClusterError::file("run", &program))?;
+    // The node writes this file too, but a `stop` before that would miss the process.
+    std::fs::write(node.pid_file(), child.id().to_string()).map_err(ClusterError::file("write", &node.pid_file()))?;
+    Ok(child)
 }
 
 /// The process that runs a node, if there is one. The pid file counts only if its process is really

@@ -89,10 +89,7 @@ fn start_stopped(layout: &Layout, started: &mut Vec<(String, Child)>) -> Result<
         check_ports(node)?;
     }
     for node in stopped {
-        let child = process::start(node)?;
-        std::fs::write(node.pid_file(), child.id().to_string())
-            .map_err(ClusterError::file("write", &node.pid_file()))?;
-        started.push((node.name.clone(), child));
+        started.push((node.name.clone(), process::start(node)?));
     }
     Ok(())
 }
