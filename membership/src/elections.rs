@@ -4,6 +4,9 @@
 //! dead, but gives a live one much time. After each failed election it waits longer, so that even a
 //! slow disk can write the votes in between.
 //!
+//! If the leader's port is closed, all voters stand at once. That ends their Raft leases, and splits no
+//! vote: within a term, a node gives its vote to the candidate with the highest ID.
+//!
 //! None of this affects safety: Raft alone decides who is elected.
 
 use std::collections::BTreeSet;
@@ -40,6 +43,8 @@ struct Sight {
     /// Whether a majority of the voters is running, registered or not.
     quorate: bool,
     leader: Option<NodeId>,
+    /// Whether the leader's streams were reset and its port is closed.
+    has_crashed: bool,
     /// This node's last vote: its term, and the candidate.
     vote: (u64, NodeId),
     /// When the leader was last heard.
@@ -147,7 +152,8 @@ impl Standing {
         // After a failed election the votes are given more time.
         let stagger = if self.elections == 0 { STAGGER } else { self.patience() / 3 };
         let others_first = if self.outrun { OTHERS_FIRST } else { Duration::ZERO };
-        let due = free.max(since) + stagger * rank + others_first;
+        let is_urgent = sight.has_crashed && self.elections == 0;
+        let due = if is_urgent { now } else { free.max(since) + stagger * rank + others_first };
         if now < due {
             return Next::LookAt(due);
         }
@@ -191,6 +197,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 voters,
                 live: live.borrow_and_update().iter().map(|process| process.node).collect(),
                 leader: metrics.current_leader.map(NodeId),
+                has_crashed: metrics.current_leader.is_some_and(|leader| core.liveness.has_crashed(NodeId(leader))),
                 vote: (metrics.vote.leader_id.term, NodeId(metrics.vote.leader_id.node_id)),
                 heard: core.liveness.last_heard(),
                 outrun: core.outrun.swap(false, Ordering::Relaxed),

@@ -155,6 +155,11 @@ impl Liveness {
         suspicions.reports.retain(|_, by| !by.is_empty());
     }
 
+    /// Whether a node's streams were reset and its port was then found closed.
+    pub(crate) fn has_crashed(&self, node: NodeId) -> bool {
+        self.suspicions.lock().found.keys().any(|process| process.node == node)
+    }
+
     fn found(&self) -> Vec<Process> {
         self.suspicions.lock().found.keys().copied().collect()
     }

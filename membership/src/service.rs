@@ -112,6 +112,14 @@ impl Catalog for Service {
         if Instant::now() <= self.votes_from {
             tokio::time::sleep_until(self.votes_from).await;
         }
+        // The candidate may have noticed the leader's crash a moment before this node, whose Raft would
+        // refuse the vote until it stands itself or its lease is over.
+        if let Some(leader) = self.core.leader().filter(|leader| *leader != self.core.node()) {
+            let mut metrics = self.raft()?.server_metrics();
+            let is_over = metrics.wait_for(|metrics| metrics.current_leader != Some(leader.0));
+            let lease_end = self.core.liveness.last_heard() + self.core.config.timing.raft_lease;
+            let _ = tokio::time::timeout_at(lease_end, is_over).await;
+        }
         answer(&self.raft()?.vote(question).await.map_err(failed)?)
     }
 

@@ -11,6 +11,7 @@ struct World {
     standing: Standing,
     timing: Timing,
     leader: Option<NodeId>,
+    has_crashed: bool,
     live: Vec<NodeId>,
     term: u64,
     heard: u64,
@@ -23,7 +24,8 @@ impl World {
         let timing = Timing::default();
         let standing = Standing::new(began, &timing, false);
         let live = vec![ME, LEADER, OTHER];
-        let mut world = Self { began, standing, timing, leader: Some(LEADER), live, term: 1, heard: 0 };
+        let mut world =
+            Self { began, standing, timing, leader: Some(LEADER), live, term: 1, heard: 0, has_crashed: false };
         for time in (0..=10_000).step_by(75) {
             world.heard = time;
             assert_ne!(world.look(time), Next::Stand);
@@ -40,6 +42,7 @@ impl World {
             live: self.live.iter().copied().collect(),
             quorate: self.live.len() > 1,
             leader: self.leader,
+            has_crashed: self.has_crashed,
             vote: (self.term, self.leader.unwrap_or(ME)),
             heard: at(self.heard),
             outrun: false,
@@ -63,6 +66,13 @@ fn a_dead_leader_is_followed_when_its_raft_lease_is_over() {
     world.live = vec![ME, OTHER];
     let free = world.heard + millis(world.timing.raft_lease + MARGIN);
     assert_eq!(world.stands(world.heard + 5, 60_000), Some(free));
+}
+
+#[test]
+fn a_crashed_leader_is_followed_at_once() {
+    let mut world = World::new();
+    (world.live, world.has_crashed) = (vec![ME, OTHER], true);
+    assert_eq!(world.stands(world.heard + 5, 60_000), Some(world.heard + 5));
 }
 
 #[test]
@@ -143,7 +153,8 @@ fn a_node_that_has_just_started_takes_nobody_for_gone() {
     let timing = Timing::default();
     for leader in [Some(LEADER), None] {
         let standing = Standing::new(began, &timing, false);
-        let mut world = World { began, standing, timing, leader, live: vec![ME], term: 7, heard: 0 };
+        let mut world =
+            World { began, standing, timing, leader, live: vec![ME], term: 7, heard: 0, has_crashed: false };
         let stands = world.stands(0, 60_000).unwrap();
         assert!(stands >= millis(timing.silence), "{leader:?}: {stands}");
     }
@@ -155,7 +166,8 @@ fn who_led_last_stands_as_soon_as_a_majority_is_there() {
     let began = Instant::now();
     let timing = Timing::default();
     let standing = Standing::new(began, &timing, true);
-    let mut world = World { began, standing, timing, leader: None, live: vec![ME], term: 7, heard: 0 };
+    let mut world =
+        World { began, standing, timing, leader: None, live: vec![ME], term: 7, heard: 0, has_crashed: false };
     assert_eq!(world.stands(0, 500), None);
     world.live = vec![ME, OTHER];
     assert_eq!(world.stands(500, 60_000), Some(500));
@@ -197,6 +209,7 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
                 live: if alone[me] { [all[me]].into() } else { all.into() },
                 quorate: !alone[me],
                 leader: None,
+                has_crashed: false,
                 vote: voter.vote,
                 heard: began,
                 outrun: std::mem::take(&mut voter.outrun),
