@@ -290,6 +290,7 @@ versus-shovel: build ## Benchmark the shovels of Warren and RabbitMQ against a p
 	tests/versus/shovel.sh "$(WARREN)"
 
 .PHONY: versus
-versus: build ## Benchmark Warren and RabbitMQ side by side (installs rabbitmq-server)
+versus: build ## Compare speed and failover with RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)
 	@deploy/prerequisites.sh python
 	tests/versus/run.sh "$(WARREN)" $(if $(BESIDE),--beside "$(BESIDE)")
+	tests/versus/failover.sh "$(WARREN)" kill

@@ -3,7 +3,7 @@ killed or frozen: three nodes of Warren or RabbitMQ, one queue, a publisher with
 confirms and a consumer on another node. Prints one line of figures.
 
     failover.py NAME --fault kill|freeze --uris URI,URI,URI --pids FILE,FILE,FILE
-                [--type quorum] [--queue NAME] [--observe SECONDS]
+                [--type quorum] [--queue NAME] [--observe SECONDS] [--second-consumer]
 
 The queue is declared through the first node, which leads it; its process is the
 one in the first pid file. The clients connect to the second.
@@ -145,6 +145,7 @@ def main() -> int:
     parser.add_argument("--queue", default="mirrored-failover")
     parser.add_argument("--type", default="classic")
     parser.add_argument("--observe", type=float, default=20)
+    parser.add_argument("--second-consumer", action="store_true", help="a competing consumer on the failing node")
     options = parser.parse_args()
     uris, pids = options.uris.split(","), options.pids.split(",")
     # RabbitMQ 3.10 has a word of its own for each type.
@@ -154,6 +155,9 @@ def main() -> int:
         connection.channel().queue_declare(options.queue, durable=True, arguments=arguments)
     publisher, consumer = Publisher(uris[1], options.queue), Consumer(uris[1], options.queue)
     consumer.start()
+    second = Consumer(uris[0], options.queue)
+    if options.second_consumer:
+        second.start()
     publisher.start()
     deadline = time.monotonic() + 30
     while len(consumer.seen) < WARM:
@@ -171,14 +175,15 @@ def main() -> int:
         os.kill(victim, signal.SIGCONT)
     publisher.paused = True
     deadline = time.monotonic() + 60
-    while time.monotonic() < deadline and (publisher.pending or publisher.confirmed - consumer.seen.keys()):
+    while time.monotonic() < deadline and (publisher.pending or publisher.confirmed - {*consumer.seen, *second.seen}):
         time.sleep(0.2)
-    lost = len(publisher.confirmed - consumer.seen.keys())
-    doubled = sum(count - 1 for count in consumer.seen.values())
+    second.ended = True
+    seen = consumer.seen + second.seen
+    lost, doubled = len(publisher.confirmed - seen.keys()), sum(count - 1 for count in seen.values())
     publisher.end()
     consumer.end()
     cells = [options.name, options.fault, confirms, deliveries, lost, doubled, publisher.lost + consumer.lost]
-    print("{:<22} {:<7} {:>12} {:>12} {:>6} {:>10} {:>12}".format(*cells))
+    print("{:<24} {:<7} {:>12} {:>12} {:>6} {:>10} {:>12}".format(*cells))
     return 0
 
 

@@ -1,6 +1,8 @@
 # Runs RabbitMQ nodes in a private directory with a private epmd, independent of the system's service. Source this file.
 #   rabbitmq_install            installs Debian's package if it is missing
 #   rabbitmq_use_4 [PREFIX]     selects RabbitMQ 4.2 instead, from a conda environment that micromamba creates if needed
+#   rabbitmq_versions           prints the versions to compare with: $RABBITMQ, or 3.10, and 4.2 if it is installed
+#   rabbitmq_use VERSION        selects 3.10 or 4.2. Call it in a subshell to select another one later
 #   rabbitmq_start DIR [NODES]  starts three nodes, with a policy that mirrors classic queues
 #   rabbitmq_uri N              prints the URI of node N
 #   rabbitmq_command FILE       writes FILE, a rabbitmqctl for node 1
@@ -10,6 +12,7 @@
 # and rabbitmq_unmirrored=1, which omits the mirroring policy that RabbitMQ 4 rejects.
 
 rabbitmq_bin=/usr/lib/rabbitmq/bin
+rabbitmq_4_prefix=${RABBITMQ_4_PREFIX:-${XDG_CACHE_HOME:-$HOME/.cache}/warren/rabbitmq-4.2}
 rabbitmq_dir=
 rabbitmq_epmd_pid=
 rabbitmq_ports=()
@@ -27,7 +30,7 @@ rabbitmq_install() {
 
 rabbitmq_use_4() {
     local prefix
-    prefix=$(realpath -m "${1:-${RABBITMQ_4_PREFIX:-${XDG_CACHE_HOME:-$HOME/.cache}/warren/rabbitmq-4.2}}")
+    prefix=$(realpath -m "${1:-$rabbitmq_4_prefix}")
     if [[ ! -x $prefix/bin/rabbitmq-server ]]; then
         if ! command -v micromamba >/dev/null; then
             echo "RabbitMQ 4.2 is installed with micromamba, which is not on the PATH" >&2
@@ -38,6 +41,18 @@ rabbitmq_use_4() {
     PATH=$prefix/bin:$PATH
     rabbitmq_bin=$prefix/lib/rabbitmq/sbin
     rabbitmq_unmirrored=1
+}
+
+rabbitmq_versions() {
+    if [[ -x $rabbitmq_4_prefix/bin/rabbitmq-server ]]; then echo "${RABBITMQ:-4.2 3.10}"; else echo "${RABBITMQ:-3.10}"; fi
+}
+
+rabbitmq_use() {
+    case $1 in
+    3.10) rabbitmq_install ;;
+    4.2) rabbitmq_use_4 >&2 ;;
+    *) echo "RabbitMQ $1 is not supported: use 3.10 or 4.2" >&2 && return 2 ;;
+    esac
 }
 
 # An unused port of 127.0.0.1, below the ephemeral range.

@@ -32,11 +32,14 @@ LOADS: dict[str, tuple[str, tuple[str, ...], str | int]] = {
     "steady": ("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
     "slow": ("the same over 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
     "awaited": ("100 B, each confirm awaited", RATE, "--size 100 --window 1"),
+    "awaited-100": ("the same, 100 publishers, 100 queues", RATE,
+                    "--size 100 --window 1 --queues 100 --publishers 100 --consumers 100"),
     "declare": ("`queue.declare`, one after another", ("declared/s",), 1),
     "declares": ("the same from 10 connections", ("declared/s",), 10),
     "small": ("100 B, 1,000 unconfirmed", RATE, "--size 100"),
     "large": ("1 KiB, 1,000 unconfirmed", RATE, ""),
     "ten": ("the same, 10 publishers, 10 queues", (*RATE, "p99 ms"), "--queues 10 --publishers 10 --consumers 10"),
+    "huge": ("64 KiB, 50 unconfirmed", RATE, "--size 65536 --window 50"),
     "stream": ("a stream, 1 KiB", RATE, "--queue-type stream"),
     "replay": ("a stream of 100 B, read from its start", ("delivered/s",), "--queue-type stream --size 100 --fill 500000"),
 }
@@ -137,13 +140,18 @@ def main() -> None:
     parser.add_argument("warren")
     parser.add_argument("--beside", nargs="+", default=[], metavar="PROGRAM", help="other builds of Warren")
     parser.add_argument("--rabbitmq", metavar="URI")
+    parser.add_argument("--rabbitmq-version", choices=["3.10", "4.2"], default="3.10")
     parser.add_argument("--pids", nargs="+", type=int, default=[], help="of RabbitMQ's nodes")
     parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS))
     parser.add_argument("--time", default="4s", help="how long each figure is measured")
     parser.add_argument("--rounds", type=int, default=3)
     given = parser.parse_args()
     programs = {"Warren": given.warren} | {pathlib.Path(program).name: program for program in given.beside}
-    kinds = {"mirrored classic": None, "quorum, or stream": "quorum"} if given.rabbitmq else {}
+    kinds: dict[str, str | None] = {}
+    if given.rabbitmq and given.rabbitmq_version == "3.10":
+        kinds["3.10 mirrored classic"] = None
+    if given.rabbitmq:
+        kinds[f"{given.rabbitmq_version} quorum, or stream"] = "quorum"
     rivals = [Broker(name, given.rabbitmq, given.pids, kind) for name, kind in kinds.items()]
     figures: dict[tuple[str, str], dict[str, list[float]]] = collections.defaultdict(dict)
 
