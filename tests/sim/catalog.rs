@@ -182,7 +182,7 @@ impl Catalog {
     }
 
     fn info(&self, queue: QueueId) -> Option<QueueInfo> {
-        let Queue { assignment, handover, witnesses, .. } = self.state.queue(queue)?;
+        let Queue { assignment, handover, witnesses, generation, .. } = self.state.queue(queue)?;
         let (assignment, handover, witnesses) = (Arc::clone(assignment), *handover, witnesses.clone());
         let mut rules = self.rules.get(&queue.base()).cloned().unwrap_or_default();
         let (partitions, index) = (self.state.partitioning(queue), queue.partition());
@@ -192,7 +192,15 @@ impl Catalog {
         if partition != rules.partition {
             rules = Arc::new(Rules { partition, hold_groups: partitions.holds_groups(index), ..(*rules).clone() });
         }
-        Some(QueueInfo { queue, assignment, handover, witnesses, auto_delete: self.auto_delete, rules })
+        Some(QueueInfo {
+            queue,
+            assignment,
+            handover,
+            witnesses,
+            generation: *generation,
+            auto_delete: self.auto_delete,
+            rules,
+        })
     }
 
     /// Changes a queue's rules, as a policy does.

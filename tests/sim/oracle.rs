@@ -16,7 +16,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Epoch, Process, QueueId, Session};
+use warren_replication::types::{Epoch, NodeId, Process, QueueId, Session};
 use warren_shard::step::Transfer;
 
 use history::{Around, History, Known};
@@ -56,12 +56,12 @@ struct QueueFacts {
     /// the present one.
     ambiguous: HashSet<u64>,
     looked_at: BTreeMap<(Process, Epoch), u64>,
-    /// By offset: the epoch whose leader sent the message last.
-    sent: HashMap<u64, Epoch>,
+    /// By offset and entry node: the highest epoch whose leader has sent the message there.
+    sent: HashMap<(u64, NodeId), Epoch>,
     delivered: HashSet<u64>,
     held: HashMap<u64, Holder>,
-    /// The highest epoch whose leader has served consumers.
-    served: Epoch,
+    /// The lowest offset that each epoch's leader has sent.
+    lowest_sent: BTreeMap<Epoch, u64>,
     purged: bool,
     /// Messages that were handed over to be moved on.
     moved: HashSet<u64>,
@@ -124,7 +124,7 @@ impl Default for QueueFacts {
             sent: HashMap::new(),
             delivered: HashSet::new(),
             held: HashMap::new(),
-            served: Epoch::default(),
+            lowest_sent: BTreeMap::new(),
             purged: false,
             moved: HashSet::new(),
             sites: Sites::default(),
@@ -361,25 +361,22 @@ impl Oracle {
         self.queue(queue).partings.iter_mut().for_each(|parting| parting.witnessed(epoch, next));
     }
 
-    /// An answer that needs a lease has left a leader, maybe with these messages (promises 4 and
-    /// 8).
-    pub(crate) fn served(&mut self, queue: QueueId, epoch: Epoch, by: Process, offsets: impl IntoIterator<Item = u64>) {
-        let served = self.queue(queue).served;
-        self.check(epoch >= served, || format!("{queue:?}: {by:?} serves in {epoch:?}, and {served:?} did before"));
+    /// A leader has sent a message to an entry node (promise 4). A deposed leader may do that, because the
+    /// entry node drops the message.
+    pub(crate) fn sent(&mut self, queue: QueueId, epoch: Epoch, by: Process, to: NodeId, offset: u64) {
         let facts = self.queue(queue);
-        facts.served = facts.served.max(epoch);
-        for offset in offsets {
-            let facts = self.queue(queue);
-            facts.sent.insert(offset, epoch);
-            let settled = facts.history(epoch).settled.contains_key(&offset);
-            self.check(!settled, || format!("{queue:?}: {by:?} sent out {offset} after its settle was committed"));
-            if let Some(what) = self.queue(queue).overtaking(epoch, offset) {
-                self.fail(|| format!("{queue:?}: {by:?} in {epoch:?}: {what}"));
-            }
+        let sent = facts.sent.entry((offset, to)).or_default();
+        *sent = epoch.max(*sent);
+        let lowest = facts.lowest_sent.entry(epoch).or_insert(offset);
+        *lowest = offset.min(*lowest);
+        let settled = facts.history(epoch).settled.get(&offset).is_some_and(|settled| settled.epoch <= epoch);
+        self.check(!settled, || format!("{queue:?}: {by:?} sent out {offset} after its settle was committed"));
+        if let Some(what) = self.queue(queue).overtaking(epoch, offset) {
+            self.fail(|| format!("{queue:?}: {by:?} in {epoch:?}: {what}"));
         }
     }
 
-    /// A message reached a client (promises 3 to 7).
+    /// A message reached a client (promises 3 to 8).
     pub(crate) fn delivered(
         &mut self,
         queue: QueueId,
@@ -401,9 +398,12 @@ impl Oracle {
             wrong = Some(format!("message {id} was delivered as {offset} and nobody committed that"));
         }
         // In the same epoch it may be on its way while another holder's settle is committed.
-        let sent = facts.sent.get(&offset).copied().unwrap_or_default();
+        let sent = facts.sent.get(&(offset, to.process.node)).copied().unwrap_or_default();
         if facts.now().settled.get(&offset).is_some_and(|settled| settled.epoch > sent) {
             wrong = Some(format!("{offset} of an old leader was delivered after its settle was committed"));
+        }
+        if let Some((later, lowest)) = facts.lowest_sent.range(sent.next()..).find(|(_, lowest)| **lowest <= offset) {
+            wrong = Some(format!("{offset} of {sent:?} was delivered after {later:?} had sent {lowest}"));
         }
         if !facts.delivered.insert(offset) && !redelivered {
             wrong = Some(format!("{offset} was delivered twice, and the second time it was not said"));

@@ -18,8 +18,13 @@ const SEEDS: u64 = 20_000;
 const OF_REPLICAS: [Mutation; 2] = [Mutation::LeadAgain, Mutation::CountOldCopy];
 
 /// Rules that do harm so rarely that finding a seed takes minutes.
-const RARE: [Mutation; 4] =
-    [Mutation::ServeBeforeInherited, Mutation::CountForeignReturn, Mutation::HandOutUnleased, Mutation::CountOldCopy];
+const RARE: [Mutation; 5] = [
+    Mutation::ServeBeforeInherited,
+    Mutation::CountForeignReturn,
+    Mutation::HandOutUnleased,
+    Mutation::CountOldCopy,
+    Mutation::DeliverBelowFloor,
+];
 
 /// The table in docs/PROOF.md is between these.
 const BEGIN: &str = "<!-- clusters: written by `make proof` -->\n\n";

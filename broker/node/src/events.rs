@@ -72,6 +72,7 @@ impl CatalogEvents {
             assignment: Arc::clone(&record.assignment),
             handover: record.handover,
             witnesses: record.witnesses.clone(),
+            generation: record.generation,
             auto_delete: record.auto_delete,
             rules: self.shared(super::rules::rules(state, queue, record)),
         }));

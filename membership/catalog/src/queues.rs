@@ -63,6 +63,10 @@ pub struct Queue {
     /// reported where their log ended.
     #[serde(skip)]
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
+    /// Rises when a leader may have delivered to processes that its successor's log does not list. That
+    /// voids the log's note of recipients (§6.7). Stored separately.
+    #[serde(skip)]
+    pub generation: u32,
     /// The exchanges that have a binding to it.
     pub bound_to: BTreeSet<String>,
     /// Set if this is the hidden queue of a delayed-message or recent-history exchange: the exchange's
@@ -400,6 +404,7 @@ impl State {
             takeover: None,
             earlier_takeovers: Vec::new(),
             forced: false,
+            generation: 0,
             witnesses: BTreeMap::new(),
             target,
             handover: None,

@@ -56,6 +56,7 @@ impl State {
         changes: &mut Vec<Change>,
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
+        let has_notes = self.reads_format_3();
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let before = Amended::from(&**queue);
         let current = queue.assignment.epoch;
@@ -76,6 +77,9 @@ impl State {
             members.retain(|member| assignment.keeps(*member));
             !members.is_empty()
         });
+        if has_notes && (queue.assignment.is_short() || assignment.unclean != queue.assignment.unclean) {
+            queue.generation = queue.generation.wrapping_add(1);
+        }
         queue.assignment = Arc::new(assignment);
         self.index.amend(id, &before, queue);
         self.balancing.queue_changed(id, queue);

@@ -38,6 +38,8 @@ pub(crate) struct SinceOne {
 pub(crate) struct SinceEight {
     balancing: Balancing,
     partitioned: BTreeMap<QueueId, Partitions>,
+    /// The values of [`Queue::generation`] other than 0.
+    generations: BTreeMap<QueueId, u32>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -158,13 +160,20 @@ impl State {
 
     /// The part that is stored last; `None` if it is empty, as it is before version 8.
     pub(crate) fn since_eight(&self) -> Option<SinceEight> {
-        Some(SinceEight { balancing: self.balancing.clone(), partitioned: self.partitioned.clone() })
+        let generations = self.queues.iter().map(|(id, queue)| (*id, queue.generation));
+        let generations = generations.filter(|(_, generation)| *generation > 0).collect();
+        Some(SinceEight { balancing: self.balancing.clone(), partitioned: self.partitioned.clone(), generations })
             .filter(|part| *part != SinceEight::default())
     }
 
     /// Adds the part that was stored last.
     #[must_use]
-    pub(crate) fn with_eight(self, SinceEight { balancing, partitioned }: SinceEight) -> Self {
+    pub(crate) fn with_eight(mut self, SinceEight { balancing, partitioned, generations }: SinceEight) -> Self {
+        for (id, generation) in generations {
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.generation = generation;
+            }
+        }
         Self { balancing, partitioned, ..self }
     }
 

@@ -400,7 +400,7 @@ impl Leader {
     /// applied in-sync set is large enough.
     fn commit(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.clone() else { return };
-        if assignment.isr.len() < assignment.min_in_sync as usize && !mutation::on(Mutation::IgnoreMinInSync) {
+        if assignment.is_short() && !mutation::on(Mutation::IgnoreMinInSync) {
             return;
         }
         let unsynced = mutation::on(Mutation::CommitUnsynced);

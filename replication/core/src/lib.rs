@@ -31,6 +31,7 @@ mod progress;
 mod proof;
 pub mod queue_state;
 pub mod ranges;
+pub mod recipients;
 pub mod record;
 pub mod recovery;
 pub mod replica;

@@ -87,12 +87,19 @@ rules! {
         LeadOldMessages "§6.8" "a leader accepts messages addressed to an earlier epoch",
         HandOutUnleased "§6.7" "an entry node passes on deliveries after its own lease has expired",
         GiveBackAtOnce "§6.7" "redeliver a lost node's messages before its lease has expired",
+        IgnoreSilentRecipients "§6.7" "a new leader serves although a recorded recipient has not claimed",
+        DeliverBelowFloor "§6.7" "deliver early a message that an earlier leader can still deliver",
         SettleBeforeArrival "§4.7" "settle a dead letter before it has arrived",
         ReserveUncommitted "§4.9" "deliver to a link before the reservation is committed",
         ForgetReserved "§4.9" "a new leader ignores reservations",
         TakeBackReturned "§4.9" "end reservations when a link disconnects",
         ForgetGroups "§4.11" "a new leader ignores the groups of inherited messages",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
+    }
+    /// Those of the note of recipients, which have a model of their own.
+    RECIPIENTS {
+        DeliverUnrecorded "§6.7" "deliver to a process before the note that lists it is committed",
+        TrustVoidRecipients "§6.7" "a new leader trusts a note of an earlier generation",
     }
     /// Those of partitioned queues.
     PARTITIONS {

@@ -12,6 +12,7 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::counters::Counters;
 use crate::producers::{ProducerState, Producers};
 use crate::ranges::{self, RangeSet};
+use crate::recipients::Recipients;
 use crate::types::{Offset, Process};
 
 /// One decision.
@@ -49,6 +50,8 @@ pub enum Note {
         /// `None` removes it.
         offset: Option<Offset>,
     },
+    /// Replaces the previous recipients.
+    Recipients(Recipients),
 }
 
 /// A purge and its result, so that a repeated request gets the same answer and removes nothing.
@@ -101,6 +104,7 @@ struct QueueNotes {
     purges: Vec<Purge>,
     producers: Producers,
     positions: BTreeMap<Bytes, Offset>,
+    recipients: Option<Recipients>,
 }
 
 impl QueueNotes {
@@ -111,6 +115,7 @@ impl QueueNotes {
         let position = |(name, offset): (&Bytes, &Offset)| Note::Position { name: name.clone(), offset: Some(*offset) };
         let mut notes = vec![Note::Usage(self.usage), Note::Purges(self.purges.clone())];
         notes.extend(self.counters.map(|counters| Note::Counters(Box::new(counters))));
+        notes.extend(self.recipients.clone().map(Note::Recipients));
         notes.extend(self.producers.iter().map(producer).chain(self.positions.iter().map(position)));
         notes
     }
@@ -124,6 +129,7 @@ const COUNTERS: u8 = 5;
 const PURGES: u8 = 6;
 const PRODUCER: u8 = 7;
 const POSITION: u8 = 8;
+const RECIPIENTS: u8 = 9;
 
 impl Note {
     /// Its approximate encoded size in bytes.
@@ -134,6 +140,7 @@ impl Note {
             Self::Leaving { offsets, .. } => offsets.iter().count(),
             Self::Usage(_) | Self::Counters(_) => 1,
             Self::Purges(purges) => 3 * purges.len(),
+            Self::Recipients(recipients) => 1 + 2 * recipients.processes.len(),
             Self::Producer { name, .. } | Self::Position { name, .. } => 2 + name.len() / 16,
         }
     }
@@ -181,6 +188,10 @@ impl Note {
                 out.put_u8(offset.is_some().into());
                 offset.iter().for_each(|offset| out.put_varint(offset.0));
             }
+            Self::Recipients(recipients) => {
+                out.put_u8(RECIPIENTS);
+                recipients.encode(out);
+            }
         }
     }
 
@@ -204,6 +215,7 @@ impl Note {
                 name: from.name()?,
                 offset: (from.u8()? != 0).then(|| from.varint().map(Offset)).transpose()?,
             },
+            RECIPIENTS => Self::Recipients(Recipients::decode(from)?),
             _ => return Err(Malformed("unknown note")),
         })
     }
@@ -272,6 +284,12 @@ impl Notes {
         &self.queue.positions
     }
 
+    /// The last recipients that were noted.
+    #[must_use]
+    pub fn recipients(&self) -> Option<&Recipients> {
+        self.queue.recipients.as_ref()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.counters.is_none() && *self == Self::default()
     }
@@ -304,6 +322,7 @@ impl Notes {
             Note::Producer { name, state } => self.queue.producers.set(name, state.clone()),
             Note::Position { name, offset: Some(offset) } => drop(self.queue.positions.insert(name.clone(), *offset)),
             Note::Position { name, offset: None } => drop(self.queue.positions.remove(name)),
+            Note::Recipients(recipients) => self.queue.recipients = Some(recipients.clone()),
         }
     }
 
@@ -388,7 +407,7 @@ mod tests {
         RangeSet::from_iter([range])
     }
 
-    fn examples() -> [Note; 11] {
+    fn examples() -> [Note; 12] {
         let from = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
         let mut producers = Producers::default();
         let producer = warren_message::Producer { name: "p".into(), epoch: 1, sequence: 7, allows_gaps: true };
@@ -403,6 +422,7 @@ mod tests {
             Note::Paused(vec![(1, 500), (2, 900), (20, 1)]),
             Note::MovedBack(vec![4, 3, 21]),
             Note::Leaving { reason: 2, offsets: set(8..30) },
+            Note::Recipients(Recipients { generation: 2, processes: vec![from], is_unordered: true }),
             Note::Usage(Usage::default()),
             Note::Usage(USED),
         ]

@@ -282,6 +282,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether too few members are in sync for anything to commit (§4.5).
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.isr.len() < self.min_in_sync as usize
+    }
+
     /// Whether this disk is in the in-sync, eligible or trailing set. Its copy may then not be
     /// replaced (§5.3).
     #[must_use]

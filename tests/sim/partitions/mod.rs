@@ -91,6 +91,12 @@ fn partitions_keep_the_order_of_groups() {
     assert!(failures.is_empty(), "{} seeds failed: {}", failures.len(), failures.join("\n"));
 }
 
+/// The report of a lowered share overtook a delivery that was held back for lack of a lease.
+#[test]
+fn a_prefetch_holds_when_a_leader_loses_its_lease() {
+    run(211).unwrap();
+}
+
 #[test]
 fn runs_raise_the_count_under_load() {
     let runs: Vec<Coverage> = (0..10).map(|seed| run(seed).unwrap()).collect();

@@ -57,6 +57,8 @@ impl World {
             transfer_messages: rng.pick(&[2, 10, 1_000]).unwrap_or(2),
             transfer_bytes: rng.pick(&[100, 1 << 20]).unwrap_or(100),
             drain_timeout: rng.pick(&[5 * MS, 50 * MS, 5_000 * MS]).unwrap_or(MS),
+            // Consumers come and go so quickly that a long delay would rarely find them competing.
+            review_delay: if case.seed.is_multiple_of(4) { 1_000 * MS } else { MS },
             sleep_after: 0,
             ..Settings::new(warren_convert::amqp091::BARE)
         };

@@ -54,7 +54,7 @@ impl World {
             let replica = up.shard.replica(*queue).filter(|replica| replica.is_leading())?;
             Some((*queue, replica.assignment()?.epoch))
         };
-        up.leading = self.catalog.queues.keys().filter_map(led).collect();
+        up.leading = self.catalog.queues.keys().chain(&self.catalog.deleted).filter_map(led).collect();
         up.shard.turn(Clock { now: moment, wall }, inputs, &mut effects);
         if let Err(broken) = up.shard.check_invariants() {
             self.oracle.fail(|| format!("node {}: {broken}", node + 1));
@@ -180,9 +180,7 @@ impl World {
                     ToEntry::Got { delivery, .. } => vec![delivery.offset.0],
                     _ => Vec::new(),
                 };
-                if !offsets.is_empty() || matches!(said, ToEntry::Empty { .. } | ToEntry::Counted { .. }) {
-                    self.oracle.served(queue, *epoch, process, offsets);
-                }
+                offsets.into_iter().for_each(|offset| self.oracle.sent(queue, *epoch, process, to, offset));
             }
             batches.entry(to.0 as usize - 1).or_default().push((queue, message));
         }
@@ -241,14 +239,14 @@ impl World {
             ToChannel::Got { queue, found, .. } => Some((queue, found.as_ref().map(|(offset, ..)| offset.0))),
             _ => None,
         };
-        if let Some((queue, offset)) = told
+        if let Some((queue, Some(offset))) = told
             && let Some(replica) = self.nodes[node].up.as_ref().and_then(|up| up.shard.replica(*queue))
             && replica.is_leading()
             && let Some(assignment) = replica.assignment()
             // Answers from the turn in which it began to lead are its predecessor's.
             && self.nodes[node].up.as_ref().and_then(|up| up.leading.get(queue)) == Some(&assignment.epoch)
         {
-            self.oracle.served(*queue, assignment.epoch, process, offset);
+            self.oracle.sent(*queue, assignment.epoch, process, process.node, offset);
         }
         let Some(mut client) = self.clients[index].take() else { return };
         let nodes = &self.nodes;

@@ -154,6 +154,11 @@ impl Lanes {
         lowest.filter(|(offset, _)| is_turn_of_oldest && *offset < highest.0).or(Some(highest))
     }
 
+    /// The oldest message of the highest priority, among those from this offset on.
+    pub(crate) fn head_from(&self, offset: u64) -> Option<u64> {
+        self.lanes.iter().rev().find_map(|lane| lane.first_from(offset))
+    }
+
     /// The lowest offset.
     pub(crate) fn first(&self) -> Option<u64> {
         self.lanes.iter().filter_map(RangeSet::first).chain(self.requeued_from(0).next()).min()

@@ -15,6 +15,8 @@ use crate::rules::Rules;
 pub(crate) struct Ready {
     all: Lanes,
     grouping: Option<Box<Grouping>>,
+    /// If set, the messages below this offset are skipped.
+    pub(crate) floor: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -46,7 +48,7 @@ impl Grouping {
 impl Ready {
     /// No ready messages, in a queue whose next message has this offset.
     pub(crate) fn new(end: u64) -> Self {
-        Self { all: Lanes::new(end), grouping: None }
+        Self { all: Lanes::new(end), grouping: None, floor: None }
     }
 
     /// All ready messages, blocked or not.
@@ -98,12 +100,19 @@ impl Ready {
 
     /// The next message to deliver.
     pub(crate) fn head(&self) -> Option<u64> {
-        self.unblocked().head(self.all.is_turn_of_oldest())
+        match self.floor {
+            None => self.unblocked().head(self.all.is_turn_of_oldest()),
+            Some(floor) => self.unblocked().head_from(floor),
+        }
     }
 
     /// Removes the next message to deliver, and returns it with its lane.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {
+        if self.floor.is_some() {
+            let offset = self.head()?;
+            return self.remove(offset).map(|lane| (offset, lane));
+        }
         let is_turn_of_oldest = self.all.is_turn_of_oldest();
         let Some(grouping) = &mut self.grouping else { return self.all.pop(is_turn_of_oldest) };
         grouping.unblocked.pop(is_turn_of_oldest).inspect(|(offset, _)| _ = self.all.remove(*offset))

@@ -82,6 +82,7 @@ mod tests {
                 assignment,
                 handover: None,
                 witnesses: std::collections::BTreeMap::new(),
+                generation: 0,
                 auto_delete: false,
                 rules,
             })

@@ -18,6 +18,9 @@ pub struct Settings {
     pub drain_timeout: u64,
     /// How long a new leader waits for the claims of live nodes (§6.8).
     pub reattach_grace: u64,
+    /// The time from a change of a queue's clients to the review of its recipients (§6.7). It bounds the notes
+    /// that short-lived consumers and gets cause.
+    pub review_delay: u64,
     /// An unconfirmed publish is nacked after this time (§4.5).
     pub confirm_timeout: u64,
     /// If the leader is silent for this long, an entry node repeats its unanswered publishes. The
@@ -65,6 +68,7 @@ impl Settings {
             lease: 600_000,
             drain_timeout: 5_000_000,
             reattach_grace: 2_000_000,
+            review_delay: 1_000_000,
             confirm_timeout: 30_000_000,
             resend_after: 3_000_000,
             session_linger: 600_000_000,

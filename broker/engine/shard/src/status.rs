@@ -119,9 +119,10 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
             Some(Waits::Log) => {
                 ("taking-over", "the new leader is reconciling the mirrors; deliveries resume shortly".to_owned())
             }
-            Some(Waits::Predecessor) => {
-                ("taking-over", "deliveries resume when the previous leader's lease has expired".to_owned())
-            }
+            Some(Waits::Predecessor) => (
+                "taking-over",
+                "messages that the previous leader may have delivered wait until its lease has expired".to_owned(),
+            ),
             Some(Waits::Claims) => (
                 "taking-over",
                 "the new leader is collecting unacknowledged deliveries from all nodes; deliveries resume shortly"

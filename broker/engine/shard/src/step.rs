@@ -36,6 +36,8 @@ pub struct QueueInfo {
     /// Takeovers after which messages may be missing, by the epoch that each began, with the
     /// members that had the whole log before (§6.3).
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
+    /// Notes of recipients from another generation are void (§6.7).
+    pub generation: u32,
     /// Whether the queue is deleted when its last consumer is gone.
     pub auto_delete: bool,
     /// Limits, priorities, expiry and the like.

@@ -1,10 +1,13 @@
 //! What a new leader waits for before it serves consumers: the commit of its inherited log (§6.4),
-//! the end of its predecessor's lease (§6.7), and the claims of the live entry nodes (§6.8).
+//! the fencing of everybody who may get messages of earlier leaders (§6.7), and the claims of the live
+//! entry nodes (§6.8).
 
 use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
+use warren_replication::mutation::{self, Mutation};
+use warren_replication::recipients::Recipients;
 use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
 
 use crate::cluster_view::ClusterView;
@@ -17,7 +20,7 @@ const OUTAGE: u64 = 30_000_000;
 pub(crate) enum Waits {
     /// The inherited log is not committed.
     Log,
-    /// The predecessor's lease may still run.
+    /// The predecessor's lease may still run, and it may reach a client.
     Predecessor,
     /// Entry nodes have not claimed yet.
     Claims,
@@ -42,7 +45,13 @@ pub(crate) struct Takeover {
     pub(crate) inherited: Index,
     /// The next offset at the end of the inherited log.
     pub(crate) next_offset: u64,
+    /// No earlier leader can deliver a message at or above this offset.
+    pub(crate) floor: u64,
     claimed: BTreeSet<Process>,
+    /// The inherited recipients that have neither claimed nor ended; `None` if the log does not list them.
+    silent: Option<Vec<Process>>,
+    /// See [`Recipients::is_unordered`].
+    is_unordered: bool,
 }
 
 impl Takeover {
@@ -64,8 +73,20 @@ impl Takeover {
             is_continuous: assignment.predecessor.is_some_and(was_seen),
             inherited,
             next_offset,
+            floor: next_offset,
             claimed: BTreeSet::new(),
+            silent: None,
+            is_unordered: false,
         }
+    }
+
+    /// The inherited log is committed. It has this watermark, and a note of these recipients.
+    pub(crate) fn inherit(&mut self, watermark: u64, recipients: Option<&Recipients>, cluster: &ClusterView<'_>) {
+        self.floor = watermark.min(self.next_offset);
+        self.is_unordered = recipients.is_some_and(|recipients| recipients.is_unordered);
+        let is_silent =
+            |process: &Process| !cluster.is_over(*process) && !mutation::on(Mutation::IgnoreSilentRecipients);
+        self.silent = recipients.map(|recipients| recipients.processes.iter().copied().filter(is_silent).collect());
     }
 
     /// The catalog has changed the assignment within this epoch.
@@ -75,15 +96,16 @@ impl Takeover {
         }
     }
 
-    /// A later boot of the predecessor's node ends the wait for it (§6.7).
+    /// A later boot of a node ends the wait for its earlier processes (§6.7).
     pub(crate) fn registered(&mut self, node: NodeId, boot: Boot) {
-        if self.predecessor.is_some_and(|p| p.node == node && p.boot < boot) {
-            self.predecessor = None;
-        }
+        let has_ended = |process: &Process| process.node == node && process.boot < boot;
+        self.predecessor.take_if(|process| has_ended(process));
+        self.silent.iter_mut().for_each(|silent| silent.retain(|process| !has_ended(process)));
     }
 
     pub(crate) fn claimed(&mut self, process: Process) {
         self.claimed.insert(process);
+        self.silent.iter_mut().for_each(|silent| silent.retain(|other| *other != process));
     }
 
     /// The queue is open, so it no longer matters who has claimed.
@@ -96,6 +118,24 @@ impl Takeover {
         self.predecessor.is_none() || now >= self.wait_until
     }
 
+    /// Whether no delivery of an earlier leader can reach a client any more.
+    pub(crate) fn is_fenced(&self, now: Moment) -> bool {
+        self.has_all_recipients() || self.predecessor_over(now)
+    }
+
+    fn has_all_recipients(&self) -> bool {
+        self.silent.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    fn has_live_claims(&self, live: &BTreeSet<Process>) -> bool {
+        !live.is_empty() && live.iter().all(|process| self.claimed.contains(process))
+    }
+
+    /// Whether messages from the floor on may overtake those that a silent recipient may hold.
+    pub(crate) fn allows_early_deliveries(&self, live: &BTreeSet<Process>) -> bool {
+        self.is_unordered && self.has_live_claims(live)
+    }
+
     /// Whether all nodes whose clients may hold messages have claimed, or had enough time for it. A
     /// node that is not live may be suspended and pass deliveries on when it wakes up, so its
     /// messages are not given to others while its lease may still run (§6.7).
@@ -103,9 +143,8 @@ impl Takeover {
         let claims = |(node, boot): (&NodeId, &Boot)| {
             self.claimed.iter().any(|process| process.node == *node && process.boot == *boot)
         };
-        let live_have = || !live.is_empty() && live.iter().all(|process| self.claimed.contains(process));
-        let others_have = || now >= self.wait_until || boots.iter().all(claims);
-        self.first_epoch || now >= self.grace_until || (live_have() && others_have())
+        let others_have = || now >= self.wait_until || self.has_all_recipients() || boots.iter().all(claims);
+        self.first_epoch || now >= self.grace_until || (self.has_live_claims(live) && others_have())
     }
 }
 

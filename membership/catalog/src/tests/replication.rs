@@ -267,3 +267,17 @@ fn a_former_leader_that_follows_again_holds_nobody_up() {
     world.change_isr(id, &[1, 2, 3]).unwrap();
     assert!(world.of_queue(id).predecessor_released);
 }
+
+#[test]
+fn the_generation_rises_whenever_a_short_in_sync_set_is_replaced() {
+    let (mut world, id) = mirrored(2);
+    world.ok(Command::RaiseVersion { to: VERSION });
+    let mut generations = Vec::new();
+    for isr in [&[1, 2][..], &[1], &[1, 2], &[1, 2, 3]] {
+        world.change_isr(id, isr).unwrap();
+        generations.push(world.queue(id).generation);
+    }
+    world.elect(&live(&[1]), &live(&[2, 3]));
+    generations.push(world.queue(id).generation);
+    assert_eq!(generations, [0, 0, 1, 1, 1]);
+}

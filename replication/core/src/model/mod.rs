@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 pub(crate) mod bound;
+mod recipients;
 mod state;
 mod steps;
 

@@ -104,6 +104,7 @@ impl Agreed {
                 assignment: assignment.clone(),
                 handover: None,
                 witnesses: BTreeMap::new(),
+                generation: 0,
                 auto_delete: false,
                 rules: Arc::default(),
             })

@@ -150,7 +150,7 @@ pub struct Queue<K> {
     /// Messages that came due while they were held and have been returned since. They are leaving.
     overdue: Vec<u64>,
     /// False after a takeover until the entry nodes had time to claim. Until then nothing is
-    /// delivered.
+    /// delivered, except after [`Queue::open_from`].
     open: bool,
     consumers: Consumers<K>,
     sizes: Sizes,
@@ -200,7 +200,20 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// may be delivered to anybody.
     pub fn open(&mut self) {
         self.open = true;
+        self.ready.floor = None;
         self.consumers.choose_active();
+    }
+
+    /// Allows deliveries from this offset on, until the queue opens. Older messages can still be claimed,
+    /// and block their groups.
+    pub fn open_from(&mut self, floor: u64) {
+        self.ready.floor = (!self.open).then_some(floor);
+    }
+
+    /// The offset given to [`Queue::open_from`], until the queue opens.
+    #[must_use]
+    pub fn floor(&self) -> Option<u64> {
+        self.ready.floor
     }
 
     /// Applies changed rules.
@@ -294,7 +307,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The next message to deliver, if it may be delivered.
     #[must_use]
     pub fn deliverable(&self) -> Option<u64> {
-        if !self.open {
+        if !self.open && self.ready.floor.is_none() {
             return None;
         }
         self.ready.head().filter(|offset| *offset < self.watermark)

@@ -198,6 +198,12 @@ impl Bodies {
         self.cached.shrink();
     }
 
+    /// Drops everything, and reads ahead from this offset.
+    pub(crate) fn restart_at(&mut self, offset: u64, budget: &mut Budget) {
+        self.clear(budget);
+        self.filled_to = offset;
+    }
+
     /// Drops everything.
     pub(crate) fn clear(&mut self, budget: &mut Budget) {
         budget.used -= self.bytes;

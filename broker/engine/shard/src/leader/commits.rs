@@ -137,10 +137,12 @@ impl Leader {
     /// The inherited log is committed. The queue is built from its state and stays shut until all
     /// nodes have claimed.
     fn inherit(&mut self, queue_state: &QueueState, cluster: &ClusterView<'_>) {
-        let maybe_delivered = queue_state.watermark().0.min(self.takeover.next_offset);
+        let recipients = self.recipients.inherit(queue_state.notes().and_then(Notes::recipients));
+        self.takeover.inherit(queue_state.watermark().0, recipients, cluster);
+        self.review_recipients_soon(cluster.now);
         let next = queue_state.next_offset().0;
         let known = self.intake.inherit(queue_state);
-        let mut queue = Queue::new(cluster.settings.window, known, next, maybe_delivered);
+        let mut queue = Queue::new(cluster.settings.window, known, next, self.takeover.floor);
         queue.adopt(&self.rules);
         queue.number_consumers_from(self.epoch.0 << 32);
         queue.may_have_delivered(self.restored);

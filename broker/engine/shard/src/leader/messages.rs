@@ -8,7 +8,6 @@ use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::{Note, Purge};
-use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Offset, Process, SessionKind};
 
@@ -97,7 +96,8 @@ impl Leader {
             (ToLeader::Consume { .. } | ToLeader::Share { .. } | ToLeader::Flow { .. }, None) => !self.is_closed(),
             (_, None) => true,
             (ToLeader::Claim { .. }, Some(waits)) => waits != Waits::Log && self.queue.is_some(),
-            (ToLeader::Settle { .. } | ToLeader::Return { .. }, Some(waits)) => waits == Waits::Claims,
+            (ToLeader::Settle { .. }, Some(waits)) => waits == Waits::Claims || self.delivers_early(cluster),
+            (ToLeader::Return { .. }, Some(waits)) => waits == Waits::Claims,
             _ => false,
         }
     }
@@ -126,7 +126,7 @@ impl Leader {
         }
         let Some(queue) = &mut self.queue else { return };
         match message {
-            ToLeader::Claim { consumers, held, .. } => self.claim(from, &consumers, &held, log.queue_state()),
+            ToLeader::Claim { consumers, held, .. } => self.claim(from, &consumers, &held, log),
             ToLeader::Consume { spec } => {
                 let outcome = match queue.attach(spec.key, options(&spec, &mut self.sites)) {
                     Ok(()) => ConsumeOutcome::Attached,
@@ -136,12 +136,13 @@ impl Leader {
                 self.left_unused = false;
                 let message = ToEntry::Consuming { consumer: spec.key, outcome };
                 self.outboxes.to(from).consuming.push(message);
-                self.attached(&spec);
+                self.attached(&spec, log);
                 self.note_usage(log);
             }
             ToLeader::Cancel { consumer } => {
                 self.left_unused |= queue.detach(&consumer);
                 self.demand.unsubscribe(&consumer);
+                self.promise_order(log.clock.now);
             }
             ToLeader::Share { consumer, share } => self.set_share(consumer, share),
             ToLeader::Flow { consumer, received, flow } => self.set_flow(consumer, received, &flow),
@@ -294,6 +295,22 @@ impl Leader {
                 }
             }
         });
+        // An earlier leader may still deliver these messages, and a committed settle has to be final.
+        if !self.takeover.is_fenced(log.clock.now) {
+            let floor = self.takeover.floor;
+            let inherited: Vec<Offset> = offsets.extract_if(.., |offset| offset.0 < floor).collect();
+            self.postponed_settles.extend((!inherited.is_empty()).then_some((from, inherited, reason)));
+        }
+        self.propose_settle(from, offsets, reason, log);
+    }
+
+    pub(super) fn propose_settle(
+        &mut self,
+        from: Process,
+        offsets: Vec<Offset>,
+        reason: SettleReason,
+        log: &mut Log<'_>,
+    ) {
         if !offsets.is_empty() {
             match reason {
                 SettleReason::Acked => self.totals.acked += offsets.len() as u64,
@@ -311,7 +328,7 @@ impl Leader {
     /// Sets the consumers and unacknowledged messages of a process to what its claim says (§6.8). A
     /// claim is the first message in an epoch or on a new link, so nothing older is still on its
     /// way.
-    fn claim(&mut self, from: Process, consumers: &[ConsumerSpec], held: &[Held], queue_state: &QueueState) {
+    fn claim(&mut self, from: Process, consumers: &[ConsumerSpec], held: &[Held], log: &Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
         self.takeover.claimed(from);
         self.departed.claimed(from);
@@ -337,14 +354,19 @@ impl Leader {
             }
         }
         for held in held.iter().filter(|_| !mutation::on(Mutation::ForgetClaims)) {
-            queue.claim(held.offset.0, held.consumer, held.count, queue_state.count(held.offset));
+            queue.claim(held.offset.0, held.consumer, held.count, log.queue_state().count(held.offset));
         }
-        consumers.iter().for_each(|spec| self.attached(spec));
+        if !held.is_empty() {
+            self.recipients.add(from);
+        }
+        self.review_recipients_soon(log.clock.now);
+        consumers.iter().for_each(|spec| self.attached(spec, log));
         self.restore_turns(consumers);
     }
 
     /// Applies the parts of a consumer's description that change while it is attached.
-    fn attached(&mut self, spec: &ConsumerSpec) {
+    fn attached(&mut self, spec: &ConsumerSpec, log: &Log<'_>) {
+        self.record_consumer(spec, log.clock.now);
         self.note_standing(spec);
         self.set_share(spec.key, spec.share);
         spec.flow.iter().for_each(|flow| self.set_flow(spec.key, 0, flow));

@@ -12,6 +12,7 @@
 //! - `ruling` applies limits and expiry, `reserving` serves the other sites of a shared queue
 //! - `retry` lets returned messages rest; `commands` and `schedule` change what a delay queue holds
 //! - `notes` and `usage` record decisions for the next leader; `held_publishes` wait for a takeover
+//! - `recipients` records who may get messages, so that a successor need not wait for leases
 //! - `statistics` reads the sizes of inherited messages and the timestamp of the next one
 //! - `succession` keeps the order of consumers across a change of the leader
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
@@ -37,6 +38,7 @@ mod partition;
 mod questions;
 mod queued_keys;
 mod reads;
+mod recipients;
 mod reserving;
 mod retry;
 mod ruling;
@@ -57,8 +59,12 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Options, Queue, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Delivery, ToEntry, ToLeader};
+use warren_replication::message::SettleReason;
 use warren_replication::notes::Purge;
-use warren_replication::types::{Assignment, Boot, Clock, Confirm, Epoch, Index, Moment, NodeId, Process, Session};
+use warren_replication::recipients::Recorder;
+use warren_replication::types::{
+    Assignment, Boot, Clock, Confirm, Epoch, Index, Moment, NodeId, Offset, Process, Session,
+};
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
@@ -78,6 +84,7 @@ pub(crate) use log::Log;
 use moves::Moves;
 use partition::Resizing;
 use questions::Questions;
+use recipients::Review;
 use reserving::number;
 use retry::Retries;
 pub(crate) use senders::{Senders, with_senders};
@@ -98,6 +105,10 @@ pub(crate) struct Leader {
     assignment: Arc<Assignment>,
     rules: Arc<Rules>,
     takeover: Takeover,
+    /// Acknowledgements of claimed messages that wait for the end of the takeover, with their senders.
+    postponed_settles: Vec<(Process, Vec<Offset>, SettleReason)>,
+    recipients: Recorder,
+    review: Review,
     /// This process gave up its right to deliver: the queue is being handed over (§6.5).
     pub(crate) released: bool,
     /// Exists once the inherited log is committed.
@@ -180,6 +191,9 @@ impl Leader {
             intake: Intake::new(Arc::clone(&rules)),
             rules,
             takeover,
+            postponed_settles: Vec::new(),
+            recipients: Recorder::default(),
+            review: Review { delay: cluster.settings.review_delay, due: None },
             released: false,
             queue: None,
             gate: Gate::default(),
@@ -224,8 +238,9 @@ impl Leader {
     }
 
     /// The catalog has changed the assignment within this epoch.
-    pub(crate) fn assigned(&mut self, assignment: &Arc<Assignment>) {
+    pub(crate) fn assigned(&mut self, assignment: &Arc<Assignment>, generation: u32) {
         self.takeover.assigned(assignment);
+        self.recipients.set_generation(generation);
         self.assignment = Arc::clone(assignment);
         self.open_again();
     }
@@ -235,7 +250,7 @@ impl Leader {
         let queue = self.queue.as_ref();
         if queue.is_none() || self.intake.is_inheriting() {
             Some(Waits::Log)
-        } else if !self.takeover.predecessor_over(cluster.now) {
+        } else if !self.takeover.is_fenced(cluster.now) {
             Some(Waits::Predecessor)
         } else if self.released {
             Some(Waits::Successor)
@@ -263,7 +278,8 @@ impl Leader {
             clock.now.plus_micros(millis * 1_000)
         });
         let read = self.statistics.missing(queue, &self.supply.bodies).filter(|_| self.rules.kind != Kind::Delayed);
-        [message, self.usage.due(&self.rules), self.moves.next_retry(), self.rotation.due, read.map(|(_, at)| at)]
+        let read = read.map(|(_, at)| at);
+        [message, self.usage.due(&self.rules), self.moves.next_retry(), self.rotation.due, self.review.due, read]
             .into_iter()
             .flatten()
             .min()
@@ -337,6 +353,9 @@ impl Leader {
         self.questions.forget(|process| cluster.is_gone(process));
         let Some(queue) = &mut self.queue else { return };
         self.departed.look(queue, cluster);
+        if self.recipients.current().processes.iter().any(|process| cluster.is_gone(*process)) {
+            self.promise_order(cluster.now);
+        }
     }
 
     /// A later boot of a node is registered.
@@ -382,11 +401,20 @@ impl Leader {
         self.work_off(log, cluster);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {
+            if queue.floor().is_some() {
+                self.supply.bodies.restart_at(0, budget);
+            }
             queue.open();
             self.work_off(log, cluster);
         }
         if self.waits(cluster).is_some() {
+            if self.delivers_early(cluster) {
+                self.deliver_early(log, budget, cluster);
+            }
             return None;
+        }
+        for (from, offsets, reason) in std::mem::take(&mut self.postponed_settles) {
+            self.propose_settle(from, offsets, reason, log);
         }
         if !std::mem::replace(&mut self.has_served, true) {
             self.restore_notes(log);
@@ -407,11 +435,17 @@ impl Leader {
         self.turn_away(log);
         self.wake(log, cluster);
         self.expire(self.fresh, log, cluster);
+        self.record_recipients(log, cluster);
         let wanted_elsewhere = self.is_wanted_elsewhere();
         if let Some(queue) = &mut self.queue
             && (queue.has_room() || self.questions.has_gets() || wanted_elsewhere || self.demand.has_subscribers())
         {
             self.supply.raise_watermark(queue, log, cluster.settings);
+        }
+        let has_messages = || self.queue.as_ref().is_some_and(|queue| queue.head().is_some()) || self.has_for_links();
+        if !self.may_send(log.queue_state()) && has_messages() {
+            // The commit of the note causes the next turn.
+            return None;
         }
         self.serve_gets(log, budget, &cluster.settings.bare);
         if !self.awaits_returns(cluster) {
@@ -434,6 +468,7 @@ impl Leader {
         self.follow_commands(log, cluster);
         self.moves.retry(cluster.now, cluster.settings);
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
+        self.record_mover(log, cluster);
         self.note_usage(log);
         self.request(cluster.now).or_else(|| self.resize_request(log))
     }

@@ -164,6 +164,12 @@ impl Questions {
         !self.gets.is_empty() || self.behind.iter().any(|behind| matches!(behind.question, Question::Get(_)))
     }
 
+    /// The processes that have gets, due or not.
+    pub(super) fn getters(&self) -> impl Iterator<Item = Process> {
+        let behind = self.behind.iter().filter(|behind| matches!(behind.question, Question::Get(_)));
+        self.gets.iter().map(|key| key.process).chain(behind.map(|behind| behind.from))
+    }
+
     /// The get to serve next.
     pub(super) fn first_get(&self) -> Option<ConsumerKey> {
         self.gets.front().copied()

@@ -45,6 +45,13 @@ impl Leader {
         } else if self.rules.expires != rules.expires {
             self.usage.touch(log.clock.now);
         }
+        if self.rules.single_active != rules.single_active {
+            // The consumers that were waiting may get messages now.
+            for key in self.queue.iter().flat_map(|queue| queue.consumers()) {
+                self.recipients.add(key.process);
+            }
+            self.promise_order(log.clock.now);
+        }
         if self.rules.partition != rules.partition {
             self.restart_resizing(log);
         }

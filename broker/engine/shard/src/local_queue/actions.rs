@@ -65,7 +65,9 @@ impl LocalQueue {
                 let stream = Stream::new(epoch, inherited, &self.rules, totals);
                 self.leading = stream.map(|stream| Leading::Stream(Box::new(stream))).or_else(|| {
                     let (rules, next) = (Arc::clone(&self.rules), copy.replica.next_offset().0);
-                    let leader = Leader::new(self.assignment.as_ref()?, rules, &turn.cluster, inherited, next, totals);
+                    let assignment = self.assignment.as_ref()?;
+                    let mut leader = Leader::new(assignment, rules, &turn.cluster, inherited, next, totals);
+                    leader.assigned(assignment, self.generation);
                     Some(Leading::Queue(Sleeper::new(leader)))
                 });
                 self.attach(turn);
@@ -144,8 +146,10 @@ impl LocalQueue {
 
     /// Passes messages that move to an exchange on to the mover.
     pub(super) fn move_on(&mut self, turn: &mut Turn<'_>) {
-        let Some(leader) = self.leader_mut() else { return };
-        let (epoch, unblocked, moving) = (leader.epoch, leader.moves.take_unblocked(), leader.moves.take());
+        let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
+        let may_move = leader.may_move(turn.cluster.me, copy.replica.queue_state());
+        let moving = if may_move { leader.moves.take() } else { Vec::new() };
+        let (epoch, unblocked) = (leader.epoch, leader.moves.take_unblocked());
         turn.effects.transfers.extend(unblocked.into_iter().map(|target| (self.queue, Transfers::Unblocked(target))));
         if !moving.is_empty() {
             turn.effects.transfers.push((self.queue, Transfers::Move(epoch, moving)));

@@ -16,7 +16,8 @@ use crate::step::{CatalogRequest, QueueInfo, Transfers};
 impl LocalQueue {
     /// The applied catalog has changed the queue.
     pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
-        let QueueInfo { assignment, handover, witnesses, auto_delete, rules, .. } = info;
+        let QueueInfo { assignment, handover, witnesses, generation, auto_delete, rules, .. } = info;
+        self.generation = generation;
         self.auto_delete = auto_delete && !rules.standby;
         let has_grown = rules.partition.count > self.rules.partition.count;
         self.rules = rules;
@@ -46,7 +47,7 @@ impl LocalQueue {
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
         match (&mut self.leading, &mut self.copy) {
             (Some(Leading::Queue(leader)), Some(copy)) => {
-                leader.assigned(&assignment);
+                leader.assigned(&assignment, generation);
                 let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
                 leader.adopt(&self.rules, &mut log);
             }

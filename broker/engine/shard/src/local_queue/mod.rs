@@ -62,6 +62,8 @@ pub(crate) struct Turn<'a> {
 pub(crate) struct LocalQueue {
     queue: QueueId,
     assignment: Option<Arc<Assignment>>,
+    /// See [`crate::step::QueueInfo::generation`].
+    generation: u32,
     auto_delete: bool,
     rules: Arc<Rules>,
     copy: Option<Box<Copy>>,
@@ -103,6 +105,7 @@ impl LocalQueue {
         Self {
             queue,
             assignment: None,
+            generation: 0,
             auto_delete: false,
             rules: Arc::default(),
             copy: None,
@@ -523,12 +526,13 @@ impl LocalQueue {
     }
 }
 
-/// Whether this message may only be sent with a lease (§6.7).
+/// Whether this message may only be sent with a lease (§6.7). That includes reports that must not overtake a delivery.
 pub(crate) fn needs_lease(message: &ToEntry) -> bool {
     matches!(
         message,
         ToEntry::Deliver { .. }
             | ToEntry::Drained { .. }
+            | ToEntry::Demand { .. }
             | ToEntry::Got { .. }
             | ToEntry::Empty { .. }
             | ToEntry::Purged { .. }

@@ -71,6 +71,7 @@ fn elected(nth: u64) -> Input {
         assignment,
         handover: None,
         witnesses: Default::default(),
+        generation: 0,
         auto_delete: false,
         rules: Arc::default(),
     })

@@ -83,6 +83,7 @@ impl Node {
             assignment,
             handover: None,
             witnesses: Default::default(),
+            generation: 0,
             auto_delete: false,
             rules: Arc::new(self.rules.clone()),
         })]);

@@ -78,6 +78,7 @@ impl Node {
             assignment,
             handover: None,
             witnesses: BTreeMap::new(),
+            generation: 0,
             auto_delete: false,
             rules: Arc::clone(&self.rules),
         })

@@ -4,6 +4,7 @@
 mod contract;
 mod idle;
 mod node;
+mod recipients;
 
 use bytes::Bytes;
 use warren_convert::amqp091::origin;

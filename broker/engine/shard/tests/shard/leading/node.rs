@@ -195,6 +195,7 @@ pub(super) fn entry(epoch: u64, version: u64) -> Input {
         assignment,
         handover: None,
         witnesses: Default::default(),
+        generation: 0,
         auto_delete: true,
         rules: Arc::default(),
     })

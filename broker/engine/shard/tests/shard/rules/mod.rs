@@ -127,6 +127,7 @@ impl Node {
             assignment,
             handover: None,
             witnesses: Default::default(),
+            generation: 0,
             auto_delete: false,
             rules,
         })]);
