@@ -3,6 +3,7 @@
 
 mod groups;
 mod history;
+mod leases;
 mod partings;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -20,6 +21,7 @@ use warren_replication::types::{Epoch, NodeId, Process, QueueId, Session};
 use warren_shard::step::Transfer;
 
 use history::{Around, History, Known};
+use leases::Leases;
 use partings::Parting;
 
 use crate::rng::Rng;
@@ -56,12 +58,9 @@ struct QueueFacts {
     /// the present one.
     ambiguous: HashSet<u64>,
     looked_at: BTreeMap<(Process, Epoch), u64>,
-    /// By offset and entry node: the highest epoch whose leader has sent the message there.
-    sent: HashMap<(u64, NodeId), Epoch>,
+    leases: Leases,
     delivered: HashSet<u64>,
     held: HashMap<u64, Holder>,
-    /// The lowest offset that each epoch's leader has sent.
-    lowest_sent: BTreeMap<Epoch, u64>,
     purged: bool,
     /// Messages that were handed over to be moved on.
     moved: HashSet<u64>,
@@ -121,10 +120,9 @@ impl Default for QueueFacts {
             partings: Vec::new(),
             ambiguous: HashSet::new(),
             looked_at: BTreeMap::new(),
-            sent: HashMap::new(),
+            leases: Leases::default(),
             delivered: HashSet::new(),
             held: HashMap::new(),
-            lowest_sent: BTreeMap::new(),
             purged: false,
             moved: HashSet::new(),
             sites: Sites::default(),
@@ -361,14 +359,16 @@ impl Oracle {
         self.queue(queue).partings.iter_mut().for_each(|parting| parting.witnessed(epoch, next));
     }
 
+    /// The catalog shows this epoch.
+    pub(crate) fn elected(&mut self, queue: QueueId, epoch: Epoch, now: u64) {
+        self.queue(queue).leases.elected(epoch, now);
+    }
+
     /// A leader has sent a message to an entry node (promise 4). A deposed leader may do that, because the
     /// entry node drops the message.
-    pub(crate) fn sent(&mut self, queue: QueueId, epoch: Epoch, by: Process, to: NodeId, offset: u64) {
+    pub(crate) fn sent(&mut self, queue: QueueId, (epoch, now): (Epoch, u64), by: Process, to: NodeId, offset: u64) {
         let facts = self.queue(queue);
-        let sent = facts.sent.entry((offset, to)).or_default();
-        *sent = epoch.max(*sent);
-        let lowest = facts.lowest_sent.entry(epoch).or_insert(offset);
-        *lowest = offset.min(*lowest);
+        facts.leases.sent(offset, to, (epoch, now));
         let settled = facts.history(epoch).settled.get(&offset).is_some_and(|settled| settled.epoch <= epoch);
         self.check(!settled, || format!("{queue:?}: {by:?} sent out {offset} after its settle was committed"));
         if let Some(what) = self.queue(queue).overtaking(epoch, offset) {
@@ -397,20 +397,21 @@ impl Oracle {
         if !facts.is(offset, id) {
             wrong = Some(format!("message {id} was delivered as {offset} and nobody committed that"));
         }
-        // In the same epoch it may be on its way while another holder's settle is committed.
-        let sent = facts.sent.get(&(offset, to.process.node)).copied().unwrap_or_default();
-        if facts.now().settled.get(&offset).is_some_and(|settled| settled.epoch > sent) {
-            wrong = Some(format!("{offset} of an old leader was delivered after its settle was committed"));
-        }
-        if let Some((later, lowest)) = facts.lowest_sent.range(sent.next()..).find(|(_, lowest)| **lowest <= offset) {
-            wrong = Some(format!("{offset} of {sent:?} was delivered after {later:?} had sent {lowest}"));
+        let is_protected = facts.leases.is_protected(offset, to.since);
+        match facts.leases.delivered(offset, to.process.node) {
+            // In the same epoch it may be on its way while another holder's settle is committed.
+            Ok(sent) if facts.now().settled.get(&offset).is_some_and(|settled| settled.epoch > sent) => {
+                wrong = Some(format!("{offset} of an old leader was delivered after its settle was committed"));
+            }
+            Ok(_) => {}
+            Err(what) => wrong = Some(what),
         }
         if !facts.delivered.insert(offset) && !redelivered {
             wrong = Some(format!("{offset} was delivered twice, and the second time it was not said"));
         }
         if let Some(holder) = facts.held.get(&offset)
             && alive(holder.process)
-            && !excused(&self.excused, holder)
+            && (is_protected || !excused(&self.excused, holder))
         {
             wrong = Some(format!("{offset} went to {to:?} while {holder:?} has it, whose node is well"));
         }

@@ -23,7 +23,7 @@ const RARE: [Mutation; 5] = [
     Mutation::CountForeignReturn,
     Mutation::HandOutUnleased,
     Mutation::CountOldCopy,
-    Mutation::DeliverBelowFloor,
+    Mutation::LeadAgain,
 ];
 
 /// The table in docs/PROOF.md is between these.

@@ -117,6 +117,9 @@ impl World {
     }
 
     pub(super) fn catalog_changed(&mut self) {
+        for (queue, assignment) in &self.catalog.queues {
+            self.oracle.elected(*queue, assignment.epoch, self.now);
+        }
         for node in 0..self.nodes.len() {
             let slow = self.nodes[node].slow_catalog_until.saturating_sub(self.now);
             let delay = slow

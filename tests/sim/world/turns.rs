@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
+use warren_replication::types::{Clock, Epoch, Moment, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Deferral, Effects, Input, Obstacle, Progress, ToChannel, Transfers};
 
 use super::{Event, MS, Mutation, Node, World};
@@ -163,7 +163,9 @@ impl World {
             let Some(replica) = up.shard.replica(*queue) else { continue };
             let led = up.leading.get(queue).copied();
             let leads = replica.assignment().filter(|_| replica.is_leading()).map(|assignment| assignment.epoch);
-            let Some(epoch) = leads.or(led) else { continue };
+            // A former leader may have installed its successor's checkpoint in the same turn.
+            let is_own = |epoch: &Epoch| replica.queue_state().applied().epoch <= *epoch;
+            let Some(epoch) = leads.or(led).filter(is_own) else { continue };
             self.oracle
                 .queue_state(*queue, up.process, epoch, replica.queue_state(), |index| disk.entry(*queue, index));
         }
@@ -180,7 +182,7 @@ impl World {
                     ToEntry::Got { delivery, .. } => vec![delivery.offset.0],
                     _ => Vec::new(),
                 };
-                offsets.into_iter().for_each(|offset| self.oracle.sent(queue, *epoch, process, to, offset));
+                offsets.into_iter().for_each(|offset| self.oracle.sent(queue, (*epoch, self.now), process, to, offset));
             }
             batches.entry(to.0 as usize - 1).or_default().push((queue, message));
         }
@@ -246,7 +248,7 @@ impl World {
             // Answers from the turn in which it began to lead are its predecessor's.
             && self.nodes[node].up.as_ref().and_then(|up| up.leading.get(queue)) == Some(&assignment.epoch)
         {
-            self.oracle.sent(*queue, assignment.epoch, process, process.node, offset);
+            self.oracle.sent(*queue, (assignment.epoch, self.now), process, process.node, offset);
         }
         let Some(mut client) = self.clients[index].take() else { return };
         let nodes = &self.nodes;
