@@ -97,6 +97,20 @@ class Checks(NodeTest):
         self.ctl("check_local_alarms", status=69)
         self.ctl("check_running")
 
+
+class Commands(NodeTest):
+    def test_an_export_warns_about_what_rabbitmq_cannot_import(self):
+        self.start()
+        self.ctl("set_policy", "mirrored", ".*", '{"ha-mode": "all"}')
+        exported = self.target.run(["rabbitmqctl", "export_definitions", "-"])
+        self.assertIn("policies", json.loads(exported.stdout))
+        self.assertRegex(exported.stderr, "Warning: .*policy 'mirrored'")
+
+    def test_plugins_are_enabled_without_a_node_or_a_configuration_directory(self):
+        del self.target.environment["RABBITMQ_ENABLED_PLUGINS_FILE"]
+        self.target.run(["rabbitmq-plugins", "enable", "rabbitmq_management"]).check_returncode()
+        self.assertEqual((self.target.work / "etc/rabbitmq/enabled_plugins").read_text(), "[rabbitmq_management].\n")
+
     def test_a_change_is_made_even_if_nobody_reads_the_output(self):
         self.start()
         reader, writer = os.pipe()

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::{fs, io};
 
 use serde_json::Value;
-use warren_http_client::model::Imported;
+use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning, Imported};
 
 use crate::command::{Command, command};
-use crate::context::{Context, print, text, warn};
+use crate::context::{Context, print, warn};
 use crate::error::{Error, Result};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -36,9 +36,8 @@ fn require_json(context: &Context) -> Result {
 fn export(context: &Context) -> Result {
     require_json(context)?;
     let (file, definitions) = (context.arguments.at(0), context.node.get::<Value>("/api/definitions")?);
-    for warning in definitions["warren_warnings"].as_array().into_iter().flatten() {
-        warn(&format!("Warning: {}: {}", text(&warning["path"]), text(&warning["says"])));
-    }
+    let warnings: Vec<ExportWarning> = serde_json::from_value(definitions[EXPORT_WARNINGS].clone()).unwrap_or_default();
+    warnings.iter().for_each(|warning| warn(&format!("Warning: {warning}")));
     if file == "-" {
         return print(&definitions.to_string());
     }

@@ -248,7 +248,8 @@ fn write(context: &Context, names: &Names) -> Result {
     let is_new = !file.exists();
     let text = format!("[{}].\n", Vec::from_iter(names.iter().map(String::as_str)).join(","));
     // The file may be a mount point, which a rename cannot replace. Writing in place also keeps its owner.
-    fs::write(&file, text).map_err(|error| Error::Failed(format!("Cannot write {}: {error}", file.display())))?;
+    let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&file, text));
+    written.map_err(|error| Error::Failed(format!("Cannot write {}: {error}", file.display())))?;
     if let Some(Ok(directory)) = file.parent().filter(|_| is_new).map(fs::metadata) {
         // Root creates the file for the node's user. Other users cannot give it away, and need not.
         let _ = std::os::unix::fs::chown(&file, Some(directory.uid()), Some(directory.gid()));
