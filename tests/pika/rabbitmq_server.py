@@ -116,6 +116,19 @@ class SingleNode(unittest.TestCase):
         with host.connect("app", "shop", 5673) as connection:
             self.assertEqual(connection.channel().basic_get("a")[2], b"kept")
 
+    def test_its_ports_for_peers_reject_local_strangers(self):
+        host = Host(self, 1, "")
+        host.restart()
+        sockets = subprocess.check_output(["ip", "netns", "exec", "h1", "ss", "-Hltn", "src", "127.0.0.1"], text=True)
+        ports = [line.split()[3].rsplit(":")[-1] for line in sockets.splitlines()]
+        self.assertEqual(len(ports), 2, sockets)
+        # Without a secret, these ports answer the preface of HTTP/2 with a SETTINGS frame.
+        probe = ("import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1])));"
+                 r"s.sendall(b'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'); sys.exit(0 if s.recv(9)[3:4] == b'\x04' else 1)")
+        for port in ports:
+            command = ["ip", "netns", "exec", "h1", sys.executable, "-c", probe, port]
+            self.assertNotEqual(subprocess.run(command, capture_output=True, timeout=PATIENCE, check=False).returncode, 0)
+
     def test_definitions_are_imported_at_every_start_unless_unchanged(self):
         conf = "load_definitions = ROOT/definitions\n"
         host = Host(self, 1, conf)

@@ -15,7 +15,7 @@ use warren_config::rabbitmq::{Environment, Loaded, Note, storage};
 use warren_config::{Config, Console};
 
 use super::server::{self, Settings, variables};
-use super::{CliError, output};
+use super::{CliError, output, secret};
 
 const NAME: &str = "rabbitmq-server";
 /// RabbitMQ's flags have a single hyphen.
@@ -45,6 +45,11 @@ pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, Cl
     storage::prepare(&environment, &config).map_err(|error| CliError::Node(error.to_string()))?;
     if is_detached {
         return detach().map(|()| ExitCode::SUCCESS).map_err(|error| CliError::Node(format!("cannot detach: {error}")));
+    }
+    // Without a secret, any local user could administer a single node through its ports for peers.
+    let cluster = &mut config.cluster;
+    if cluster.seeds.is_empty() && cluster.secret_file.is_none() && cluster.secret.is_none() {
+        cluster.secret = Some(secret::draw()?.as_str().into());
     }
     let log = server::start_logging(&config).or_else(|error| {
         // Containers often have a read-only /var/log.

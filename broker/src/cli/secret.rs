@@ -15,7 +15,7 @@ pub(super) fn run(_: &Args) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn draw() -> Result<String, CliError> {
+pub(super) fn draw() -> Result<String, CliError> {
     warren_trust::draw().map_err(|error| CliError::Failed(error.to_string()))
 }
 
