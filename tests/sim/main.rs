@@ -62,6 +62,8 @@ fn what_went_wrong_once_does_not_again() {
     assert_eq!(Case::of(11_695).run().map(drop), Ok(()));
     // A crashed node's session ended while the new leader held its repeated publishes back.
     assert_eq!(Case::of(468).run().map(drop), Ok(()));
+    // A replica that an unclean leader was rebuilding reported the end of the new log as that of its old one.
+    assert_eq!(Case::of(3_299).run().map(drop), Ok(()));
 }
 
 /// The oracle notices a broken rule within a few seeds.

@@ -55,11 +55,11 @@ impl Replica {
     }
 
     /// The offset after its last message, if the copy is whole and ends before this epoch. It then
-    /// shows what existed before the epoch's leader took over.
+    /// shows what existed before the epoch's leader took over, unless that leader has rebuilt it.
     #[must_use]
     pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
         let log = &self.state.log;
-        (log.is_whole() && log.last().epoch < epoch).then(|| log.next_offset())
+        (log.is_whole() && log.last().epoch < epoch && log.whole().from < epoch).then(|| log.next_offset())
     }
 
     /// The committed state of the queue. A mirror's may be older than the leader's.
