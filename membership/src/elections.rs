@@ -4,7 +4,7 @@
 //! dead, but gives a live one much time. After each failed election it waits longer, so that even a
 //! slow disk can write the votes in between.
 //!
-//! If the leader's port is closed, all voters stand at once. That ends their Raft leases, and splits no
+//! If the leader's port is closed, all voters stand immediately. That ends their Raft leases, and splits no
 //! vote: within a term, a node gives its vote to the candidate with the highest ID.
 //!
 //! None of this affects safety: Raft alone decides who is elected.

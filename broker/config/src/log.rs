@@ -55,7 +55,7 @@ pub enum Level {
     Warn,
     /// What happened to the node and the cluster.
     Info,
-    /// What happened to single connections and queues.
+    /// Events of single connections and queues.
     Debug,
     /// Everything.
     Trace,

@@ -18,7 +18,7 @@ pub struct OauthConfig {
     pub jwks_file: Option<PathBuf>,
     /// The address of such keys, if there is no file.
     pub jwks_url: Option<String>,
-    /// Who has to have issued the tokens. Without the other two, the issuer is asked for its keys.
+    /// The required issuer of tokens. Without the other two, the issuer is asked for its keys.
     pub issuer: Option<String>,
     /// Other accepted issuers, such as the one in version 1 tokens of Microsoft Entra ID.
     pub additional_issuers: Vec<String>,
@@ -37,13 +37,13 @@ pub struct OauthConfig {
     pub resource_server_id: String,
     /// Whether tokens have to be for that name (`aud`).
     pub verify_aud: bool,
-    /// What scopes for this cluster begin with; absent = that name and a dot.
+    /// The prefix of scopes for this cluster; absent = that name and a dot.
     pub scope_prefix: Option<String>,
     /// Claims with further scopes, separated by spaces; a dot leads into an object.
     pub additional_scopes_key: String,
     /// The claims with the user's name that come before `sub` and `client_id`.
     pub preferred_username_claims: Vec<String>,
-    /// What other scopes mean here.
+    /// Other scopes, and the scopes that each stands for.
     pub scope_aliases: BTreeMap<String, Vec<String>>,
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::schema;
 use super::translation::{Entry, Translation, is_under};
 
-/// What happens to a key that has no native option.
+/// The treatment of a key that has no native option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// It tunes something that Warren does not have. One log line lists all such keys.

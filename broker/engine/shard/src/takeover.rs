@@ -1,5 +1,5 @@
 //! What a new leader waits for before it serves consumers: the commit of its inherited log (§6.4),
-//! the fencing of everybody who may get messages of earlier leaders (§6.7), and the claims of the live
+//! the fencing of the processes that may get messages of earlier leaders (§6.7), and the claims of the live
 //! entry nodes (§6.8).
 
 use std::collections::BTreeSet;

@@ -144,7 +144,7 @@ pub struct ExportWarning {
     pub count: usize,
     /// The effect in RabbitMQ.
     pub problem: String,
-    /// What to do about it.
+    /// The remedy.
     pub fix: String,
 }
 

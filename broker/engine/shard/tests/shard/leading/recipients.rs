@@ -1,4 +1,4 @@
-//! What a new leader delivers before its predecessor's lease has expired (§6.7). The only replica plays
+//! A new leader's deliveries before its predecessor's lease has expired (§6.7). The only replica plays
 //! both leaders, and the catalog names the other node as the predecessor.
 
 use std::sync::Arc;
