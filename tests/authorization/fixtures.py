@@ -243,6 +243,8 @@ class Tenants:
     def snapshot(self, endpoint: Endpoint) -> set[str]:
         """One line for each definition, limit, message count, scheduled message and connection."""
         definitions = endpoint.get("definitions") | {"user-limits": endpoint.get("user-limits")}
+        # A warning is not state, and summarizes the definitions of both tenants.
+        definitions.pop("warren_warnings", None)
         state = {f"{kind}: {row}"
                  for kind, rows in definitions.items() if isinstance(rows, list) for row in rows}
         queues = {(queue["vhost"], queue["name"]) for queue in definitions["queues"]}
