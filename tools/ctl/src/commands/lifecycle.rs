@@ -117,20 +117,28 @@ fn stop(context: &Context) -> Result {
         }
         status => status?,
     };
-    context.node.post::<()>(control_paths::STOP, String::new())?;
+    request_stop(context)?;
     await_exit(context, &status)
 }
 
 fn shutdown(context: &Context) -> Result {
     let pid = context.status.pid;
     context.inform(&format!("Shutting down RabbitMQ node {{node}} running at PID {pid}"))?;
-    context.node.post::<()>(control_paths::STOP, String::new())?;
+    request_stop(context)?;
     if context.arguments.flag("no-wait") {
         return Ok(());
     }
     context.progress(&format!("Waiting for PID {pid} to terminate"))?;
     await_exit(context, &context.status)?;
     context.inform(&format!("RabbitMQ node {{node}} running at PID {pid} successfully shut down"))
+}
+
+fn request_stop(context: &Context) -> Result {
+    match context.node.post(control_paths::STOP, String::new()) {
+        // The node has just reported its status. One that stops quickly exits before it has replied.
+        Err(Error::Unreachable(_)) => Ok(()),
+        result => result,
+    }
 }
 
 fn await_exit(context: &Context, status: &NodeStatus) -> Result {
