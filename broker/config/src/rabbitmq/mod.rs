@@ -59,7 +59,7 @@ pub enum Note {
 }
 
 /// Reads RabbitMQ's configuration. The TOML `file`, `WARREN_*` variables and `overrides` apply on top of it, as in
-/// [`load`](crate::load).
+/// [`load`](crate::load()).
 ///
 /// # Errors
 /// Invalid files and values, unknown keys, and keys that affect security or durability but cannot be honoured. Each
