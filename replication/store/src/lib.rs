@@ -98,6 +98,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// Lets the store use storage format 3, because the node can no longer be rolled back to an earlier release.
     fn allow_format_3(&self) {}
 
+    /// Announces that entries which are written in the next seconds will probably be read.
+    fn expect_reads(&self) {}
+
     /// Entries from `first` on, without gaps: about `max_bytes`, but at least one. Returns fewer or none if
     /// they are not there (released, truncated, or not yet written).
     ///

@@ -71,6 +71,10 @@ impl LogStore for Database {
         self.logs.may_use_segments.store(true, Relaxed);
     }
 
+    fn expect_reads(&self) {
+        self.logs.segments.expect_reads();
+    }
+
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         let reader = self.logs.scan(queue, first, |_, entry| {
@@ -80,7 +84,7 @@ impl LogStore for Database {
         })?;
         // A read of one entry is a probe of a search.
         if reader.has_read() && max_bytes > 1 {
-            self.logs.segments.note_read();
+            self.expect_reads();
             if bytes >= max_bytes {
                 reader.prefetch(bytes);
             }

@@ -252,6 +252,8 @@ pub struct Effects {
     pub to_store: bool,
     /// Whether some of these writes wait for `Input::Persisted`.
     pub to_disk: bool,
+    /// Whether some of these writes belong to a stream that this node leads, and whose consumers will read them.
+    pub expects_reads: bool,
     /// Messages for peers, in order for each peer. One that depends on a write is listed only after
     /// that write is on disk.
     pub messages: Vec<(NodeId, QueueId, QueueMessage)>,

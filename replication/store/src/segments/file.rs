@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ use crate::error::StoreError;
 /// Writes start and end at multiples of this many bytes. Direct I/O requires it, and a torn write then cannot
 /// damage an earlier one.
 pub(super) const PAGE: usize = 4 << 10;
-/// The most bytes per system call.
+static ZEROS: [u8; PAGE] = [0; PAGE];
+/// The most bytes per direct write.
 const BUFFER: usize = 1 << 20;
 /// The fewest bytes that are prefetched after a sequential read.
 const READ_AHEAD: u64 = 2 << 20;
@@ -95,7 +96,7 @@ impl SegmentFile {
 
     /// Writes at least this many zeros, and returns once they are on disk.
     pub(super) fn fill(&mut self, size: u64) -> Result<(), StoreError> {
-        self.append((0..size).step_by(PAGE).map(|_| &[0; PAGE][..]), false)
+        self.append((0..size).step_by(PAGE).map(|_| &ZEROS[..]), false)
     }
 
     /// Frees the space after the last write.
@@ -113,6 +114,29 @@ impl SegmentFile {
         if self.is_direct == Some(cache) {
             self.is_direct = self.set_direct(!cache).ok().map(|()| !cache);
         }
+        let written = if self.is_direct == Some(true) { self.write_aligned(parts) } else { self.write_vectored(parts) };
+        written.and_then(|()| self.file.sync_data()).map_err(StoreError::file(&self.path))
+    }
+
+    /// Lets the kernel copy the parts to the page cache.
+    fn write_vectored<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>) -> io::Result<()> {
+        let mut slices: Vec<_> = parts.into_iter().map(IoSlice::new).collect();
+        let length: usize = slices.iter().map(|slice| slice.len()).sum();
+        slices.push(IoSlice::new(&ZEROS[..length.next_multiple_of(PAGE) - length]));
+        let (mut rest, end) = (&mut slices[..], self.end + length.next_multiple_of(PAGE) as u64);
+        while self.end < end {
+            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.file, rest, self.end))?;
+            if written == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut rest, written);
+            self.end += written as u64;
+        }
+        Ok(())
+    }
+
+    /// Copies the parts to the aligned buffer that direct I/O requires.
+    fn write_aligned<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.reserve_exact(BUFFER + PAGE);
         let start = buffer.as_ptr().align_offset(PAGE);
@@ -128,13 +152,12 @@ impl SegmentFile {
                 buffer.extend_from_slice(part);
             }
             buffer.resize(start + (buffer.len() - start).next_multiple_of(PAGE), 0);
-            self.write(&buffer[start..])?;
-            self.file.sync_data()
+            self.write(&buffer[start..])
         };
         let written = write();
         buffer.clear();
         self.buffer = buffer;
-        written.map_err(StoreError::file(&self.path))
+        written
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

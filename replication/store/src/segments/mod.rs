@@ -42,7 +42,7 @@ const MIN_FREE: u64 = 1 << 30;
 const MAX_SPARE: usize = 8;
 /// How long an unused segment is kept.
 const LINGER: Duration = Duration::from_secs(3);
-/// For how long after a read new entries are written through the page cache.
+/// For how long after a read, or its announcement, new entries are written through the page cache.
 const CACHE_AFTER_READ: Duration = Duration::from_secs(10);
 
 /// The number of a segment's file. It is reused along with the file.
@@ -134,7 +134,7 @@ impl Segments {
         SegmentReader::new(&self.directory, Arc::clone(&self.files.lock().pin))
     }
 
-    pub(crate) fn note_read(&self) {
+    pub(crate) fn expect_reads(&self) {
         *self.last_read.lock() = Some(Instant::now());
     }
 

@@ -233,6 +233,7 @@ impl Driver {
             ticket,
             to_store,
             to_disk,
+            expects_reads,
             messages,
             replies,
             requests,
@@ -243,6 +244,9 @@ impl Driver {
             alarms,
             ..
         } = std::mem::take(&mut self.effects);
+        if expects_reads {
+            self.readers.expect_reads();
+        }
         if !writes.is_empty() {
             self.commit.submit(Submission { shard: self.number, ticket, writes, to_store, to_disk });
         }

@@ -23,6 +23,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Takes the shards' read requests.
 #[derive(Clone)]
 pub(super) struct Readers {
+    store: Arc<dyn LogStore>,
     requests: Sender<Read>,
     throttle: Arc<Throttle>,
 }
@@ -48,7 +49,12 @@ impl Readers {
                 .name(format!("log-reader-{number}"))
                 .spawn(move || run(&*store, next, &mailboxes, &throttle))?;
         }
-        Ok(Self { requests, throttle })
+        Ok(Self { store, requests, throttle })
+    }
+
+    /// Has the store keep new entries in the page cache.
+    pub(super) fn expect_reads(&self) {
+        self.store.expect_reads();
     }
 
     /// Requests a read for a shard.

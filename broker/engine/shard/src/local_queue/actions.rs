@@ -36,6 +36,7 @@ impl LocalQueue {
         match action {
             Action::Write(write) => {
                 copy.written += 1;
+                turn.effects.expects_reads |= matches!(self.leading, Some(Leading::Stream(_)));
                 turn.effects.writes.push((self.queue, Some(write)));
             }
             Action::Send { to, message } => {
