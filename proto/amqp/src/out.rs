@@ -1,9 +1,9 @@
 //! Encodes methods and messages into a buffer for vectored writes.
 
-use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use warren_buffer::{SHARE_FROM, WriteBuffer};
 
 use crate::frame::FRAME_OVERHEAD;
 use crate::generated::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_HEARTBEAT, FRAME_METHOD, Method, basic};
@@ -12,18 +12,11 @@ use crate::properties::BASIC;
 use crate::short_str::ShortStr;
 use crate::wire::put_short_str;
 
-/// Bodies of this size or more are not copied but written from where they are.
-const SHARE_FROM: usize = 16 * 1024;
-
 /// Frames to be written, as a list of chunks. It is a [`Buf`]: write it with
 /// `write_buf`/`write_all_buf`, which use vectored writes.
 #[derive(Debug, Default)]
 pub struct OutBuffer {
-    chunks: VecDeque<Bytes>,
-    /// Octets in `chunks`.
-    chunked: usize,
-    /// Octets that follow the chunks.
-    tail: BytesMut,
+    buffer: WriteBuffer,
 }
 
 impl OutBuffer {
@@ -35,7 +28,7 @@ impl OutBuffer {
     /// How many octets are still to be written.
     #[inline]
     pub fn len(&self) -> usize {
-        self.chunked + self.tail.len()
+        self.buffer.len()
     }
 
     /// Whether everything has been written.
@@ -66,7 +59,7 @@ impl OutBuffer {
 
     /// Adds octets that are not a frame, such as the protocol header.
     pub fn raw(&mut self, octets: &[u8]) {
-        self.tail.put_slice(octets);
+        self.buffer.tail.put_slice(octets);
     }
 
     /// Adds a method with its message (`basic.publish`, `.return`, `.get-ok`; for deliveries see
@@ -89,15 +82,15 @@ impl OutBuffer {
         let size =
             4 + 1 + delivery.consumer_tag.len() + 8 + 1 + 2 + delivery.exchange.len() + delivery.routing_key.len();
         let room = size + properties.len() + body.len().min(SHARE_FROM) + 12 + 3 * FRAME_OVERHEAD;
-        self.tail.reserve(room);
-        frame_head(&mut self.tail, FRAME_METHOD, channel, size);
-        put_id(&mut self.tail, basic::Deliver::ID);
-        put_short_str(&mut self.tail, delivery.consumer_tag);
-        self.tail.put_u64(delivery.delivery_tag);
-        self.tail.put_u8(u8::from(delivery.redelivered));
-        put_short_str(&mut self.tail, delivery.exchange);
-        put_short_str(&mut self.tail, delivery.routing_key);
-        self.tail.put_u8(FRAME_END);
+        self.buffer.tail.reserve(room);
+        frame_head(&mut self.buffer.tail, FRAME_METHOD, channel, size);
+        put_id(&mut self.buffer.tail, basic::Deliver::ID);
+        put_short_str(&mut self.buffer.tail, delivery.consumer_tag);
+        self.buffer.tail.put_u64(delivery.delivery_tag);
+        self.buffer.tail.put_u8(u8::from(delivery.redelivered));
+        put_short_str(&mut self.buffer.tail, delivery.exchange);
+        put_short_str(&mut self.buffer.tail, delivery.routing_key);
+        self.buffer.tail.put_u8(FRAME_END);
         self.header_and_body(channel, properties, body, frame_max);
     }
 
@@ -117,66 +110,57 @@ impl OutBuffer {
     /// Adds `basic.ack`, from a broker to a publisher or from a consumer to a broker.
     #[inline]
     pub fn ack(&mut self, channel: u16, delivery_tag: u64, multiple: bool) {
-        frame_head(&mut self.tail, FRAME_METHOD, channel, 4 + 8 + 1);
-        put_id(&mut self.tail, basic::Ack::ID);
-        self.tail.put_u64(delivery_tag);
-        self.tail.put_u8(u8::from(multiple));
-        self.tail.put_u8(FRAME_END);
+        frame_head(&mut self.buffer.tail, FRAME_METHOD, channel, 4 + 8 + 1);
+        put_id(&mut self.buffer.tail, basic::Ack::ID);
+        self.buffer.tail.put_u64(delivery_tag);
+        self.buffer.tail.put_u8(u8::from(multiple));
+        self.buffer.tail.put_u8(FRAME_END);
     }
 
     /// Adds `basic.nack`.
     #[inline]
     pub fn nack(&mut self, channel: u16, delivery_tag: u64, multiple: bool, requeue: bool) {
-        frame_head(&mut self.tail, FRAME_METHOD, channel, 4 + 8 + 1);
-        put_id(&mut self.tail, basic::Nack::ID);
-        self.tail.put_u64(delivery_tag);
-        self.tail.put_u8(u8::from(multiple) | u8::from(requeue) << 1);
-        self.tail.put_u8(FRAME_END);
+        frame_head(&mut self.buffer.tail, FRAME_METHOD, channel, 4 + 8 + 1);
+        put_id(&mut self.buffer.tail, basic::Nack::ID);
+        self.buffer.tail.put_u64(delivery_tag);
+        self.buffer.tail.put_u8(u8::from(multiple) | u8::from(requeue) << 1);
+        self.buffer.tail.put_u8(FRAME_END);
     }
 
     #[inline]
     fn header_and_body(&mut self, channel: u16, properties: &Bytes, body: &Bytes, frame_max: u32) {
-        frame_head(&mut self.tail, FRAME_HEADER, channel, 12 + properties.len());
-        self.tail.put_u16(BASIC);
-        self.tail.put_u16(0);
-        self.tail.put_u64(body.len() as u64);
-        self.tail.put_slice(properties);
-        self.tail.put_u8(FRAME_END);
+        frame_head(&mut self.buffer.tail, FRAME_HEADER, channel, 12 + properties.len());
+        self.buffer.tail.put_u16(BASIC);
+        self.buffer.tail.put_u16(0);
+        self.buffer.tail.put_u64(body.len() as u64);
+        self.buffer.tail.put_slice(properties);
+        self.buffer.tail.put_u8(FRAME_END);
         let most = most_body(frame_max);
         let mut begin = 0;
         while begin < body.len() {
             let end = body.len().min(begin.saturating_add(most));
-            frame_head(&mut self.tail, FRAME_BODY, channel, end - begin);
+            frame_head(&mut self.buffer.tail, FRAME_BODY, channel, end - begin);
             if body.len() >= SHARE_FROM {
-                self.share(body.slice(begin..end));
+                self.buffer.share(body.slice(begin..end));
             } else {
-                self.tail.put_slice(body.get(begin..end).unwrap_or_default());
+                self.buffer.tail.put_slice(body.get(begin..end).unwrap_or_default());
             }
-            self.tail.put_u8(FRAME_END);
+            self.buffer.tail.put_u8(FRAME_END);
             begin = end;
         }
     }
 
-    /// Adds a chunk without copying it. The tail, which has the head of its frame, becomes a
-    /// chunk before it.
-    fn share(&mut self, chunk: Bytes) {
-        let tail = self.tail.split().freeze();
-        self.chunked += tail.len() + chunk.len();
-        self.chunks.push_back(tail);
-        self.chunks.push_back(chunk);
-    }
-
     #[inline]
     fn frame(&mut self, kind: u8, channel: u16, payload: impl FnOnce(&mut BytesMut)) {
-        let begin = self.tail.len();
-        frame_head(&mut self.tail, kind, channel, 0);
-        let inside = self.tail.len();
-        payload(&mut self.tail);
-        let size = u32::try_from(self.tail.len() - inside).unwrap_or(u32::MAX);
-        if let Some(field) = self.tail.get_mut(begin + 3..inside) {
+        let begin = self.buffer.tail.len();
+        frame_head(&mut self.buffer.tail, kind, channel, 0);
+        let inside = self.buffer.tail.len();
+        payload(&mut self.buffer.tail);
+        let size = u32::try_from(self.buffer.tail.len() - inside).unwrap_or(u32::MAX);
+        if let Some(field) = self.buffer.tail.get_mut(begin + 3..inside) {
             field.copy_from_slice(&size.to_be_bytes());
         }
-        self.tail.put_u8(FRAME_END);
+        self.buffer.tail.put_u8(FRAME_END);
     }
 }
 
@@ -219,38 +203,18 @@ fn put_id(to: &mut BytesMut, id: MethodId) {
 
 impl Buf for OutBuffer {
     fn remaining(&self) -> usize {
-        self.len()
+        self.buffer.remaining()
     }
 
     fn chunk(&self) -> &[u8] {
-        match self.chunks.front() {
-            Some(chunk) => chunk,
-            None => &self.tail,
-        }
+        self.buffer.chunk()
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let parts = self.chunks.iter().map(|chunk| &chunk[..]).chain(std::iter::once(&self.tail[..]));
-        let mut count = 0;
-        for (slice, part) in slices.iter_mut().zip(parts.filter(|part| !part.is_empty())) {
-            *slice = IoSlice::new(part);
-            count += 1;
-        }
-        count
+        self.buffer.chunks_vectored(slices)
     }
 
-    fn advance(&mut self, mut count: usize) {
-        while let Some(chunk) = self.chunks.front_mut() {
-            let size = chunk.len();
-            if count < size {
-                chunk.advance(count);
-                self.chunked -= count;
-                return;
-            }
-            count -= size;
-            self.chunked -= size;
-            self.chunks.pop_front();
-        }
-        self.tail.advance(count);
+    fn advance(&mut self, count: usize) {
+        self.buffer.advance(count);
     }
 }

@@ -1,15 +1,13 @@
 //! Encodes frames into a buffer for vectored writes.
 
-use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
+use warren_buffer::{SHARE_FROM, WriteBuffer};
 
 use crate::reader::{AMQP_FRAME, HEADER, SASL_FRAME};
 use crate::{Composite, Encode, MIN_MAX_FRAME_SIZE};
 
-/// Payloads of this many bytes or more are written from their own buffers instead of being copied.
-const SHARE_FROM: usize = 16 << 10;
 /// The size of a frame header and a transfer as [`FrameWriter::transfer`] encodes them.
 const TRANSFER: usize = HEADER + 25;
 
@@ -29,17 +27,13 @@ pub struct Outgoing {
 /// Frames that wait to be written. It is a [`Buf`], so `write_buf` uses vectored writes.
 #[derive(Debug)]
 pub struct FrameWriter {
-    chunks: VecDeque<Bytes>,
-    /// The number of bytes in `chunks`.
-    chunked: usize,
-    /// The bytes that follow the chunks.
-    tail: BytesMut,
+    buffer: WriteBuffer,
     max_frame_size: usize,
 }
 
 impl Default for FrameWriter {
     fn default() -> Self {
-        Self { chunks: VecDeque::new(), chunked: 0, tail: BytesMut::new(), max_frame_size: MIN_MAX_FRAME_SIZE as usize }
+        Self { buffer: WriteBuffer::default(), max_frame_size: MIN_MAX_FRAME_SIZE as usize }
     }
 }
 
@@ -53,7 +47,7 @@ impl FrameWriter {
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
-        self.chunked + self.tail.len()
+        self.buffer.len()
     }
 
     /// Whether everything has been written.
@@ -65,14 +59,12 @@ impl FrameWriter {
 
     /// Frees the buffer if it is empty.
     pub fn shrink(&mut self) {
-        if self.is_empty() {
-            *self = Self { max_frame_size: self.max_frame_size, ..Self::default() };
-        }
+        self.buffer.shrink();
     }
 
     /// Adds a protocol header.
     pub fn protocol_header(&mut self, header: [u8; 8]) {
-        self.tail.extend_from_slice(&header);
+        self.buffer.tail.extend_from_slice(&header);
     }
 
     /// Adds an empty frame.
@@ -114,52 +106,41 @@ impl FrameWriter {
         frame[20..24].copy_from_slice(&delivery.delivery_id.to_be_bytes());
         frame[26..30].copy_from_slice(&delivery.delivery_id.to_be_bytes());
         frame[31..].copy_from_slice(&[flag(delivery.settled), flag(!is_last)]);
-        self.tail.extend_from_slice(&frame);
-        self.tail.extend_from_slice(&head[..of_head]);
+        self.buffer.tail.extend_from_slice(&frame);
+        self.buffer.tail.extend_from_slice(&head[..of_head]);
         *head = &head[of_head..];
         if of_rest >= SHARE_FROM {
-            self.chunked += self.tail.len() + of_rest;
-            self.chunks.extend([self.tail.split().freeze(), rest.split_to(of_rest)]);
+            self.buffer.share(rest.split_to(of_rest));
         } else {
-            self.tail.extend_from_slice(&rest[..of_rest]);
+            self.buffer.tail.extend_from_slice(&rest[..of_rest]);
             rest.advance(of_rest);
         }
         is_last
     }
 
     fn put_frame(&mut self, kind: u8, channel: u16, body: impl FnOnce(&mut BytesMut)) {
-        let (start, [high, low]) = (self.tail.len(), channel.to_be_bytes());
-        self.tail.extend_from_slice(&[0, 0, 0, 0, 2, kind, high, low]);
-        body(&mut self.tail);
-        let size = (self.tail.len() - start) as u32;
-        self.tail[start..start + 4].copy_from_slice(&size.to_be_bytes());
+        let (start, [high, low]) = (self.buffer.tail.len(), channel.to_be_bytes());
+        self.buffer.tail.extend_from_slice(&[0, 0, 0, 0, 2, kind, high, low]);
+        body(&mut self.buffer.tail);
+        let size = (self.buffer.tail.len() - start) as u32;
+        self.buffer.tail[start..start + 4].copy_from_slice(&size.to_be_bytes());
     }
 }
 
 impl Buf for FrameWriter {
     fn remaining(&self) -> usize {
-        self.len()
+        self.buffer.remaining()
     }
 
     fn chunk(&self) -> &[u8] {
-        self.chunks.front().map_or(&self.tail, |chunk| chunk)
+        self.buffer.chunk()
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let parts = self.chunks.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]]).filter(|part| !part.is_empty());
-        slices.iter_mut().zip(parts).map(|(slice, part)| *slice = IoSlice::new(part)).count()
+        self.buffer.chunks_vectored(slices)
     }
 
-    fn advance(&mut self, mut count: usize) {
-        while let Some(chunk) = self.chunks.front_mut() {
-            let taken = count.min(chunk.len());
-            chunk.advance(taken);
-            (count, self.chunked) = (count - taken, self.chunked - taken);
-            if !chunk.is_empty() {
-                return;
-            }
-            self.chunks.pop_front();
-        }
-        self.tail.advance(count);
+    fn advance(&mut self, count: usize) {
+        self.buffer.advance(count);
     }
 }

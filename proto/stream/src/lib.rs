@@ -19,5 +19,5 @@ mod wire;
 pub use code::{Code, Key};
 pub use command::{Command, OffsetSpec, Properties, Publish, Published, Request, Subscribe};
 pub use frame::{FrameReader, FrameTooLarge};
-pub use output::{Broker, ChunkHeader, Output, StreamMetadata};
+pub use output::{Broker, ChunkHeader, ChunkPart, Output, StreamMetadata};
 pub use wire::{DecodeError, Problem};

@@ -1,6 +1,8 @@
 //! The frames that the server sends.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use crc_fast::{CrcAlgorithm, Digest};
+use warren_buffer::{SHARE_FROM, WriteBuffer};
 
 use crate::code::{Code, Key, RESPONSE};
 
@@ -46,10 +48,19 @@ pub struct ChunkHeader {
     pub first_offset: u64,
 }
 
+/// Stored entries of a chunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChunkPart {
+    /// One message, without the size that precedes it in a chunk.
+    Message(Bytes),
+    /// Encoded entries.
+    Entries(Bytes),
+}
+
 /// Encoded frames that wait to be written.
 #[derive(Debug, Default)]
 pub struct Output {
-    buffer: BytesMut,
+    buffer: WriteBuffer,
 }
 
 /// Writes a string, cut between two characters if it exceeds the length field.
@@ -72,7 +83,7 @@ fn patch(out: &mut BytesMut, position: usize, value: u32) {
 
 impl Output {
     /// The bytes to write. Advance the buffer by the number written.
-    pub fn buffer(&mut self) -> &mut BytesMut {
+    pub fn buffer(&mut self) -> &mut WriteBuffer {
         &mut self.buffer
     }
 
@@ -90,14 +101,12 @@ impl Output {
 
     /// Frees the buffer if it is empty.
     pub fn shrink(&mut self) {
-        if self.buffer.is_empty() {
-            self.buffer = BytesMut::new();
-        }
+        self.buffer.shrink();
     }
 
     #[inline]
     fn frame(&mut self, key: u16, version: u16, contents: impl FnOnce(&mut BytesMut)) {
-        let (start, out) = (self.buffer.len(), &mut self.buffer);
+        let (start, out) = (self.buffer.tail.len(), &mut self.buffer.tail);
         out.put_u32(0);
         out.put_u16(key);
         out.put_u16(version);
@@ -253,14 +262,15 @@ impl Output {
         });
     }
 
-    /// Delivers a chunk whose encoded entries `entries` appends. The frame has version 2 if there is a `committed` offset.
+    /// Delivers a chunk without copying its large parts. The frame has version 2 if there is a `committed` offset.
     pub fn deliver(
         &mut self,
         subscription: u8,
         committed: Option<u64>,
         header: ChunkHeader,
-        entries: impl FnOnce(&mut BytesMut),
+        parts: impl IntoIterator<Item = ChunkPart>,
     ) {
+        let frame = self.buffer.tail.len();
         self.frame(Key::Deliver as u16, 1 + u16::from(committed.is_some()), |out| {
             out.put_u8(subscription);
             committed.into_iter().for_each(|offset| out.put_u64(offset));
@@ -271,13 +281,37 @@ impl Output {
             // The epoch between them is of no use to clients.
             [header.timestamp, 0, header.first_offset].into_iter().for_each(|number| out.put_u64(number));
             // The checksum, the size of the entries, the size of the trailer, and the size of the Bloom filter.
-            let checksum = out.len();
             out.put_bytes(0, 16);
-            let start = out.len();
-            entries(out);
-            let (crc, size) = (crc32fast::hash(&out[start..]), out.len() - start);
-            patch(out, checksum, crc);
-            patch(out, checksum + 4, size as u32);
         });
+        let out = &mut self.buffer.tail;
+        let (checksum, start) = (out.len() - 16, out.len());
+        // Each large part, with its place among the copied bytes.
+        let mut shared = Vec::new();
+        for part in parts {
+            let bytes = match part {
+                ChunkPart::Message(message) => {
+                    out.put_u32(message.len() as u32);
+                    message
+                }
+                ChunkPart::Entries(entries) => entries,
+            };
+            if bytes.len() >= SHARE_FROM { shared.push((out.len(), bytes)) } else { out.put_slice(&bytes) }
+        }
+        let (mut digest, mut from) = (Digest::new(CrcAlgorithm::Crc32IsoHdlc), start);
+        for (place, bytes) in &shared {
+            digest.update(&out[std::mem::replace(&mut from, *place)..*place]);
+            digest.update(bytes);
+        }
+        digest.update(&out[from..]);
+        let size = digest.get_amount() as usize;
+        patch(out, frame, (start - frame - 4 + size) as u32);
+        patch(out, checksum, digest.finalize() as u32);
+        patch(out, checksum + 4, size as u32);
+        let mut taken = 0;
+        for (place, bytes) in shared {
+            let rest = self.buffer.tail.split_off(place - std::mem::replace(&mut taken, place));
+            self.buffer.share(bytes);
+            self.buffer.tail = rest;
+        }
     }
 }

@@ -49,11 +49,29 @@ fn huge_counts_and_unknown_commands_are_rejected() {
 #[test]
 fn a_chunk_has_a_header_of_48_bytes_and_a_crc_32() {
     let (mut out, header) = (Output::default(), ChunkHeader { entries: 1, messages: 2, timestamp: 3, first_offset: 5 });
-    out.deliver(9, None, header, |out| out.put_slice(b"123456789"));
-    let frame = out.buffer();
+    out.deliver(9, None, header, [ChunkPart::Entries("123456789".into())]);
+    let frame = take(&mut out);
     assert_eq!((&frame[..11], frame.len()), (&b"\0\0\0\x3e\0\x08\0\x01\x09\x50\0"[..], 9 + 48 + 9));
     // The check value of CRC-32/ISO-HDLC.
     assert_eq!(frame[41..49], [0xcb, 0xf4, 0x39, 0x26, 0, 0, 0, 9]);
+}
+
+#[test]
+fn a_chunk_is_the_same_whether_its_parts_are_shared_or_copied() {
+    let header = ChunkHeader { entries: 1, messages: 2, timestamp: 3, first_offset: 5 };
+    let bodies = [20_000, 5, 30_000, 40_000, 7].map(|length| Bytes::from_iter((0..length).map(|n: u32| (n / 3) as u8)));
+    let encoded = bodies.each_ref().map(|body| [&(body.len() as u32).to_be_bytes(), &body[..]].concat()).concat();
+    let (mut shared, mut copied) = (Output::default(), Output::default());
+    for _ in 0..2 {
+        shared.deliver(9, Some(1), header, bodies.clone().map(ChunkPart::Message));
+        copied.deliver(9, Some(1), header, encoded.chunks(100).map(|part| ChunkPart::Entries(part.to_vec().into())));
+    }
+    assert_eq!(take(&mut shared), take(&mut copied));
+}
+
+fn take(out: &mut Output) -> Bytes {
+    let length = out.len();
+    bytes::Buf::copy_to_bytes(out.buffer(), length)
 }
 
 /// Mostly small numbers, so that lengths and counts are often plausible.

@@ -67,7 +67,7 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole
     log.marks().up_to(index).encode(&mut out);
     out.put_varint(log.applied_bytes());
     queue_state.encode(&mut out);
-    let crc = crc32c::crc32c(&out[4..]).to_le_bytes();
+    let crc = crc_fast::crc32_iscsi(&out[4..]).to_le_bytes();
     out[..4].copy_from_slice(&crc);
     out.freeze()
 }
@@ -103,7 +103,7 @@ pub(crate) struct Checkpoint {
 impl Checkpoint {
     pub(crate) fn decode(queue: QueueId, bytes: &Bytes) -> Result<Self, CheckpointError> {
         let mut from = Reader::new(bytes);
-        if from.u32()? != crc32c::crc32c(bytes.get(4..).unwrap_or_default()) {
+        if from.u32()? != crc_fast::crc32_iscsi(bytes.get(4..).unwrap_or_default()) {
             return Err(CheckpointError::Checksum);
         }
         let version = from.u8()?;
@@ -214,7 +214,7 @@ mod tests {
     fn a_checkpoint_of_a_later_version_is_refused_by_name() {
         let mut later = encoded(sample()).to_vec();
         later[4] = 99;
-        let crc = crc32c::crc32c(&later[4..]).to_le_bytes();
+        let crc = crc_fast::crc32_iscsi(&later[4..]).to_le_bytes();
         later[..4].copy_from_slice(&crc);
         assert_eq!(Checkpoint::decode(QueueId(3), &later.into()), Err(CheckpointError::Version(99)));
     }
@@ -245,7 +245,7 @@ mod tests {
         fn garbage_never_panics(mut bytes in proptest::collection::vec(any::<u8>(), 13..120)) {
             bytes[4] = VERSION;
             bytes[5..13].copy_from_slice(&3u64.to_le_bytes());
-            let crc = crc32c::crc32c(&bytes[4..]).to_le_bytes();
+            let crc = crc_fast::crc32_iscsi(&bytes[4..]).to_le_bytes();
             bytes[..4].copy_from_slice(&crc);
             let _ = Checkpoint::decode(QueueId(3), &bytes.into());
         }

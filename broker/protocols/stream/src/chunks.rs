@@ -1,16 +1,16 @@
-//! Cuts fetched messages into chunks. Messages of the stream protocol are copied as they are stored, and all others are
+//! Cuts fetched messages into chunks. Messages of the stream protocol are sent as they are stored, and all others are
 //! converted to AMQP 1.0.
 
 use std::collections::VecDeque;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use tracing::warn;
 use warren_clients::streams::Stored;
 use warren_convert::{amqp10, batch};
 use warren_message::{Envelope, Format, Message};
 use warren_replication::types::Offset;
 use warren_stream::entry::MESSAGE_HEADER;
-use warren_stream::{ChunkHeader, Output};
+use warren_stream::{ChunkHeader, ChunkPart, Output};
 
 /// The messages of one subscription that were fetched and not yet delivered.
 #[derive(Debug, Default)]
@@ -69,14 +69,11 @@ impl Chunks {
         }
         let messages = (next.0 - offset.0) as u32;
         let header = ChunkHeader { entries: total as u16, messages, timestamp: time, first_offset: offset.0 };
-        out.deliver(subscription, committed, header, |out| {
-            for Stored { message, .. } in self.messages.drain(..count) {
-                if message.envelope.format() == Format::AMQP_10 {
-                    out.put_u32(message.body.len() as u32);
-                }
-                out.put_slice(&message.body);
-            }
+        let parts = self.messages.drain(..count).map(|Stored { message, .. }| match message.envelope.format() {
+            Format::AMQP_10 => ChunkPart::Message(message.body),
+            _ => ChunkPart::Entries(message.body),
         });
+        out.deliver(subscription, committed, header, parts);
         Some(header)
     }
 

@@ -113,7 +113,7 @@ pub(super) fn seal(mut batch: Vec<u8>, compression: Compression) -> Batch {
     }
     let length = (batch.len() - at::LEADER_EPOCH) as u32;
     set(&mut batch, at::LENGTH, length.to_be_bytes());
-    let checksum = crc32c::crc32c(&batch[at::ATTRIBUTES..]);
+    let checksum = crc_fast::crc32_iscsi(&batch[at::ATTRIBUTES..]);
     set(&mut batch, at::CRC, checksum.to_be_bytes());
     Batch(batch.into())
 }

@@ -179,7 +179,7 @@ impl Batch {
     /// The checksum is wrong, the header or a record is invalid, or the records exceed [`MAX_DECOMPRESSED`].
     pub fn validate(&self) -> Result<Summary, BatchError> {
         let require = |holds: bool, problem| if holds { Ok(()) } else { Err(BatchError::Invalid(problem)) };
-        if crc32c::crc32c(&self.0[at::ATTRIBUTES..]) != u32::from_be_bytes(self.field(at::CRC)) {
+        if crc_fast::crc32_iscsi(&self.0[at::ATTRIBUTES..]) != u32::from_be_bytes(self.field(at::CRC)) {
             return Err(BatchError::Corrupt("the checksum does not match"));
         }
         require(!self.is_control(), "clients may not write control records")?;

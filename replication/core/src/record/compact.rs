@@ -113,7 +113,7 @@ fn encode(entry: &Bytes, head: &Head, stays: &[(u32, u32)], kept: &[Message]) ->
         end = first + count;
     }
     head.layout.write(kept, &mut out);
-    let crc = crc32c::crc32c(&out[KIND..]).to_le_bytes();
+    let crc = crc_fast::crc32_iscsi(&out[KIND..]).to_le_bytes();
     out[..KIND].copy_from_slice(&crc);
     Ok(out.freeze())
 }

@@ -178,7 +178,7 @@ impl Entry {
         out[LENGTH].copy_from_slice(&length);
         blocks.iter().for_each(|block| out.put_slice(block.as_bytes()));
         layout.write(messages, &mut out);
-        let crc = crc32c::crc32c(&out[4..]).to_le_bytes();
+        let crc = crc_fast::crc32_iscsi(&out[4..]).to_le_bytes();
         out[..4].copy_from_slice(&crc);
         out.freeze()
     }
@@ -261,7 +261,7 @@ pub fn rows<'a>(entry: &'a Bytes, mut visit: impl FnMut(Offset, Row<'a>)) -> Res
 pub fn check(entry: &Bytes) -> Result<(), RecordError> {
     let mut reader = Reader::new(entry);
     let crc = reader.u32()?;
-    if crc32c::crc32c(reader.bytes(reader.remaining())?) == crc { Ok(()) } else { Err(RecordError::Checksum) }
+    if crc_fast::crc32_iscsi(reader.bytes(reader.remaining())?) == crc { Ok(()) } else { Err(RecordError::Checksum) }
 }
 
 struct Head {

@@ -121,7 +121,7 @@ fn an_entry_of_a_later_version_is_refused_by_name() {
     let (_, _, bytes) = sample();
     let mut later = bytes.to_vec();
     later[KIND] = 99;
-    let crc = crc32c::crc32c(&later[KIND..]).to_le_bytes();
+    let crc = crc_fast::crc32_iscsi(&later[KIND..]).to_le_bytes();
     later[..KIND].copy_from_slice(&crc);
     assert_eq!(Entry::decode(&later.into()), Err(RecordError::Format(99)));
 }
@@ -142,7 +142,7 @@ proptest! {
             let records = bytes[33] % 64;
             bytes[4] = 2 + bytes[4] % 4;
             bytes[29..37].copy_from_slice(&[2, 0, 0, 0, records, 0, 0, 0]);
-            let crc = crc32c::crc32c(&bytes[4..]).to_le_bytes();
+            let crc = crc_fast::crc32_iscsi(&bytes[4..]).to_le_bytes();
             bytes[..4].copy_from_slice(&crc);
         }
         let bytes = Bytes::from(bytes);

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
 use rocksdb::{DB, WriteBatch};
 
 use super::file::{self, PAGE, SegmentFile};
@@ -119,7 +120,7 @@ impl Active {
         let mut header = Vec::with_capacity(HEADER);
         [self.salt, required].into_iter().chain(lengths).for_each(|field| header.put_u64_le(field));
         let parts = || [&header[..]].into_iter().chain(entries.iter().map(|entry| &entry[..])).chain([batch.data()]);
-        let crc = parts().fold(0, crc32c::crc32c_append).to_le_bytes();
+        let crc = checksum(parts()).to_le_bytes();
         self.file.append([&crc[..]].into_iter().chain(parts()), cache)?;
         self.last_write = Instant::now();
         self.tail().put(db, &mut batch)?;
@@ -153,6 +154,13 @@ pub(crate) fn replay(directory: &Path, db: &DB) -> Result<(), StoreError> {
     Ok(db.delete_cf_opt(column(db, META)?, KEY_TAIL, &synced())?)
 }
 
+/// The CRC-32C of the concatenated parts.
+fn checksum<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    parts.into_iter().for_each(|part| digest.update(part));
+    digest.finalize() as u32
+}
+
 struct Frame {
     required: u64,
     batch: WriteBatch,
@@ -174,7 +182,7 @@ fn read(file: &File, at: Tail) -> io::Result<Option<Frame>> {
     }
     let mut content = vec![0; length as usize];
     file.read_exact_at(&mut content, at.offset + HEADER as u64)?;
-    let is_complete = crc32c::crc32c_append(crc32c::crc32c(&header[4..]), &content) == crc;
+    let is_complete = checksum([&header[4..], &content]) == crc;
     let end = (at.offset + HEADER as u64 + length).next_multiple_of(PAGE as u64);
     Ok(is_complete.then(|| Frame { required, batch: WriteBatch::from_data(&content[entries as usize..]), end }))
 }

@@ -124,7 +124,7 @@ impl Record {
         }
         let content = start + HEAD;
         let length = ((out.len() - content) as u32).to_le_bytes();
-        let checksum = crc32c::crc32c(&out[content..]).to_le_bytes();
+        let checksum = crc_fast::crc32_iscsi(&out[content..]).to_le_bytes();
         out[start..start + 4].copy_from_slice(&length);
         out[start + 4..content].copy_from_slice(&checksum);
     }
@@ -194,7 +194,7 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FormatError> {
         return Ok(None);
     }
     let record = buffer.split_to(end).freeze();
-    if crc32c::crc32c(&record[HEAD..]) != u32::from_le_bytes(checksum) {
+    if crc_fast::crc32_iscsi(&record[HEAD..]) != u32::from_le_bytes(checksum) {
         return Err(FormatError::Checksum);
     }
     Ok(Some(record))
