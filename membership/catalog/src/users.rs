@@ -85,7 +85,8 @@ impl TopicPermissions {
     }
 
     /// The patterns for writing and reading, with the variables replaced.
-    pub(crate) fn expanded(&self) -> [&Pattern; 2] {
+    #[must_use]
+    pub fn expanded(&self) -> [&Pattern; 2] {
         [&self.patterns.0, &self.patterns.1]
     }
 

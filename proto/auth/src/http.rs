@@ -138,7 +138,7 @@ fn form(request: &Request) -> String {
             add("username", name.as_bytes());
             password.iter().for_each(|password| add("password", password.expose()));
         }
-        Request::Check(subject, Question { vhost, resource }) => {
+        Request::Check(subject, Question { vhost, resource, client_id }) => {
             add("username", subject.name.as_bytes());
             add("vhost", vhost.as_bytes());
             match resource {
@@ -154,6 +154,7 @@ fn form(request: &Request) -> String {
                 add("routing_key", key.as_bytes());
                 add("variable_map.username", subject.name.as_bytes());
                 add("variable_map.vhost", vhost.as_bytes());
+                client_id.iter().for_each(|id| add("variable_map.client_id", id.as_bytes()));
             }
         }
     }

@@ -68,6 +68,8 @@ pub struct Question {
     pub vhost: String,
     /// The permission, and the kind and name of the object; `None` for access to the virtual host itself.
     pub resource: Option<(Verb, ResourceKind, String)>,
+    /// The ID of an MQTT client, in questions about topics.
+    pub client_id: Option<String>,
 }
 
 /// The user whose access is checked.

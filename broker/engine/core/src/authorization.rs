@@ -12,6 +12,7 @@ use warren_catalog::{Resource, State, Verb};
 use warren_oauth::{Grants, Permission};
 
 use crate::auth::Identity;
+pub use crate::client_id::ClientId;
 
 /// The name under which permissions refer to the default exchange.
 pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
@@ -62,7 +63,7 @@ impl Tag {
 }
 
 /// An action in a virtual host, with the resource that it concerns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum Action<'a> {
     /// Open a connection.
     Connect,
@@ -81,6 +82,8 @@ pub enum Action<'a> {
         exchange: &'a str,
         /// The routing key.
         key: &'a str,
+        /// Set for an MQTT client.
+        client: Option<&'a ClientId>,
     },
 }
 
@@ -94,7 +97,9 @@ pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Acti
     let (user, (_, authorizer)) = (&identity.name, identity.backends());
     let grants = identity.grants.as_ref().filter(|_| authorizer == Backend::Oauth);
     let backend_allows = |resource| {
-        let question = Question { vhost: vhost.to_owned(), resource };
+        let client = if let Action::Route { client, .. } = action { client } else { None };
+        let client_id = client.map(|client| client.as_str().to_owned());
+        let question = Question { vhost: vhost.to_owned(), resource, client_id };
         catalog.vhost(vhost).is_ok() && principal.decisions().is_some_and(|decisions| decisions.allows(question))
     };
     let has_tag_or_access =
@@ -110,7 +115,7 @@ pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Acti
             Resource::Exchange { name, .. } => (verb, ResourceKind::Exchange, name.clone()),
             Resource::Queue { name, .. } => (verb, ResourceKind::Queue, name.clone()),
         })),
-        (Action::Route { verb, exchange, key }, _) if authorizer.is_remote() => {
+        (Action::Route { verb, exchange, key, .. }, _) if authorizer.is_remote() => {
             !principal.has_topic_permissions(catalog, vhost, exchange)
                 || backend_allows(Some((verb, ResourceKind::Topic(key.to_owned()), exchange.to_owned())))
         }
@@ -121,10 +126,13 @@ pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Acti
             let name = resource.name();
             grants.may(permission(verb), vhost, if name.is_empty() { DEFAULT_EXCHANGE } else { name })
         }
-        (Action::Route { verb, exchange, key }, None) => {
-            catalog.topic_permissions(user, vhost, exchange).is_none_or(|topics| topics.allow(verb, key))
+        (Action::Route { verb, exchange, key, client }, None) => {
+            catalog.topic_permissions(user, vhost, exchange).is_none_or(|topics| match client {
+                Some(client) => client.is_allowed(topics, verb, key),
+                None => topics.allow(verb, key),
+            })
         }
-        (Action::Route { verb, exchange, key }, Some(grants)) => {
+        (Action::Route { verb, exchange, key, .. }, Some(grants)) => {
             grants.may_use_key(permission(verb), vhost, exchange, key)
         }
     }

@@ -30,6 +30,7 @@ pub mod authorization;
 pub mod backup;
 pub mod batch;
 mod chain;
+mod client_id;
 pub mod consumer_timeout;
 pub mod counters;
 pub mod delivery;

@@ -157,7 +157,7 @@ mod tests {
     async fn undefined_conditions_never_allow() {
         const UNDEFINED: &str = "{ for = [{ permission = 'write', then = true }] }";
         let resource = Some((Verb::Read, ResourceKind::Queue, "a.b-orders".to_owned()));
-        let question = Question { vhost: "v".to_owned(), resource };
+        let question = Question { vhost: "v".to_owned(), resource, client_id: None };
         for (name, query, expected) in [
             ("a.b", "{ match = ['${name}', '^${username}-'] }".to_owned(), Some(true)),
             ("...", "{ match = ['${name}', '^${username}-'] }".to_owned(), Some(false)),

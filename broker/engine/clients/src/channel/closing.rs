@@ -30,6 +30,7 @@ impl Channel {
     /// Closes the channel without a barrier. Returns the queues in which other clients can observe the effects.
     pub(crate) fn release(&mut self, ctx: &mut Context) -> Vec<QueueId> {
         self.cancel_requester(ctx, None);
+        self.withdraw_position_request(ctx);
         // A client that retries on a new channel must not get the refusal that closed this one.
         ctx.access.decisions().inspect(|decisions| decisions.forget_refusals());
         for (_, consumer) in self.consumers.drain() {

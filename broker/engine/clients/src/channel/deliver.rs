@@ -8,7 +8,7 @@ use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
 
 use super::unacked::Held;
-use super::{Channel, Delivery, Fetched, Pending, Reply, Sink};
+use super::{Channel, Delivery, Fetched, Pending, Place, Reply, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
 
@@ -18,6 +18,7 @@ pub(super) struct Arrival {
     pub(super) consumer: u64,
     pub(super) queue: QueueId,
     pub(super) offset: Offset,
+    pub(super) floor: Offset,
     pub(super) redelivered: bool,
     pub(super) count: Option<u32>,
     /// Whether the delivery window counts it. Of the messages of a batch, only the last one counts.
@@ -75,9 +76,17 @@ impl Channel {
         sink.reply(Reply::Fetched(Some(Fetched { tag, redelivered, message, remaining })));
     }
 
+    /// Passes the messages of queues to the sink as they are stored, so the protocol must convert them.
+    pub fn deliver_unconverted(&mut self) {
+        self.delivers_unconverted = true;
+    }
+
     /// Converts a stored message to the form that clients see.
     #[inline]
     pub(super) fn prepare(&mut self, message: &mut Message, delivery_count: Option<u32>) {
+        if self.delivers_unconverted {
+            return;
+        }
         if !self.delivers_amqp10 {
             delivery::prepare(message, delivery_count, &mut self.scratch);
         } else if message.envelope.format() != Format::AMQP_10 {
@@ -133,7 +142,7 @@ impl Channel {
     }
 
     pub(super) fn deliver(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
-        let Arrival { consumer: number, queue, offset, redelivered, count, is_in_window, message } = arrival;
+        let Arrival { consumer: number, queue, offset, floor, redelivered, count, is_in_window, message } = arrival;
         let Some(consumer) = self.consumers.get(&number) else { return };
         let no_ack = consumer.no_ack;
         let tag = if no_ack {
@@ -148,7 +157,8 @@ impl Channel {
             credit.remaining = credit.remaining.saturating_sub(1);
         }
         let stream_offset = self.streams.is_stream(queue).then_some(offset.0);
-        sink.deliver(Delivery { consumer_tag: &consumer.tag, tag, redelivered, count, stream_offset, message });
+        let place = Some(Place { queue, offset, floor });
+        sink.deliver(Delivery { consumer_tag: &consumer.tag, tag, redelivered, count, stream_offset, place, message });
         self.count(ctx, |counters| {
             counters.delivered += 1;
             counters.delivered_no_ack += u64::from(no_ack);

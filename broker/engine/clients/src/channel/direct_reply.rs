@@ -62,6 +62,7 @@ impl Channel {
             redelivered: false,
             count: None,
             stream_offset: None,
+            place: None,
             message,
         });
     }

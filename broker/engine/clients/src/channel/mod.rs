@@ -16,6 +16,7 @@ mod consume;
 mod credit;
 mod deliver;
 mod direct_reply;
+mod positions;
 mod prefetch;
 mod publish;
 mod schedule_commands;
@@ -52,11 +53,12 @@ pub use consume::{Consume, unique_name};
 use credit::Credit;
 use deliver::Arrival;
 use direct_reply::Requester;
+pub use positions::{PositionAnswer, PositionRequest};
 pub use publish::Publish;
 use schedule_commands::ScheduleCommands;
 pub use settle::Disposition;
 pub use shared_transaction::SharedTransaction;
-pub use sink::{Delivery, Fetched, Reply, Sink};
+pub use sink::{Delivery, Fetched, Place, Reply, Sink};
 use stream_consumers::StreamConsumers;
 use timeouts::Timeouts;
 use topology::{AfterCount, AfterProposal, Deletion};
@@ -82,6 +84,8 @@ pub struct Channel {
     confirms: ConfirmTracker,
     /// Whether the channel is listed in [`Context::confirming`].
     is_confirming: bool,
+    /// See [`Channel::ignore_deleted_queues`].
+    ignores_deleted_queues: bool,
     schedule_commands: ScheduleCommands,
     /// Set if the channel is transactional.
     transaction: Option<Box<Transaction>>,
@@ -105,6 +109,9 @@ pub struct Channel {
     credit: Option<Credit>,
     /// See [`Channel::deliver_amqp10`].
     delivers_amqp10: bool,
+    /// See [`Channel::deliver_unconverted`].
+    delivers_unconverted: bool,
+    position_request: Option<Box<positions::Asked>>,
     /// See [`Channel::publish_to_topics_as`].
     topic_client: Option<Bytes>,
     /// Deliveries that exceed `channel_prefetch` or the credit, or that the sink is not ready for. The delivery windows
@@ -202,6 +209,7 @@ impl Channel {
             publisher: Publisher::default(),
             confirms: ConfirmTracker::new(ctx.first_sequence),
             is_confirming: false,
+            ignores_deleted_queues: false,
             schedule_commands: ScheduleCommands::default(),
             transaction: None,
             consumers: FxHashMap::default(),
@@ -216,6 +224,8 @@ impl Channel {
             shares: None,
             credit: None,
             delivers_amqp10: false,
+            delivers_unconverted: false,
+            position_request: None,
             topic_client: None,
             parked: VecDeque::new(),
             scratch: BytesMut::new(),
@@ -242,8 +252,9 @@ impl Channel {
                 confirms.iter().for_each(|confirm| self.on_publish_answer(ctx, queue, &[confirm.range()], true));
             }
             ToChannel::Drained { consumer } => self.on_drained(ctx, consumer),
-            // No channel uses names or fetches.
-            ToChannel::Activity { .. } | ToChannel::Named { .. } | ToChannel::Fetched { .. } => {}
+            ToChannel::Named { request, answer } => self.on_position(sink, request, Some(answer)),
+            // No channel has subscribers or fetches.
+            ToChannel::Activity { .. } | ToChannel::Fetched { .. } => {}
             ToChannel::Refused(queue, ranges) => self.on_publish_answer(ctx, queue, &ranges, false),
             ToChannel::Missed(queue, ranges) => self.on_missed(ctx, sink, queue, &ranges),
             ToChannel::Deliver { queue, consumer, offset, floor, redelivered, reservation, count, mut message } => {
@@ -256,7 +267,7 @@ impl Channel {
                 self.on_arrival(
                     ctx,
                     sink,
-                    Arrival { consumer, queue, offset, redelivered, count, is_in_window: true, message },
+                    Arrival { consumer, queue, offset, floor, redelivered, count, is_in_window: true, message },
                 );
             }
             ToChannel::Read { consumer, messages, .. } => self.on_stream_read(ctx, sink, consumer, messages),
@@ -278,7 +289,10 @@ impl Channel {
             }
             ToChannel::Counted { request, ready, consumers } => self.on_counted(ctx, sink, request, ready, consumers),
             ToChannel::Closed { request, closing } => self.on_queue_closed(ctx, request, closing)?,
-            ToChannel::Gone { request } => self.on_queue_deleted(ctx, sink, request)?,
+            ToChannel::Gone { request } => {
+                self.on_position(sink, request, None);
+                self.on_queue_deleted(ctx, sink, request)?;
+            }
         }
         self.finish_drain(sink);
         self.poll_barrier(ctx, sink)

@@ -63,6 +63,11 @@ impl Channel {
         Ok(())
     }
 
+    /// Confirms a publish even if one of its queues is deleted meanwhile, so that a departing subscriber does not fail it.
+    pub fn ignore_deleted_queues(&mut self) {
+        self.ignores_deleted_queues = true;
+    }
+
     /// Routes a message and sends it to its queues, or adds it to the transaction. There is no reply.
     ///
     /// # Errors
@@ -162,6 +167,7 @@ impl Channel {
         ranges: &[(u64, u64)],
         accepted: bool,
     ) {
+        let accepted = accepted || self.ignores_deleted_queues && !ctx.queue_exists(queue);
         ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.on_answer(queue, ranges, accepted));
         self.schedule_commands.remove(ranges);
         self.schedule_confirms(ctx);

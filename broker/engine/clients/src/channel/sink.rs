@@ -2,7 +2,9 @@
 
 use warren_amqp::ShortStr;
 use warren_message::Message;
+use warren_replication::types::{Offset, QueueId};
 
+use super::PositionAnswer;
 use crate::confirms::Confirm;
 
 /// Receives the output of a channel, in the order in which the client must see it. A protocol implements this trait by
@@ -31,6 +33,9 @@ pub trait Sink {
 
     /// Reports that a drain is complete; see [`Channel::grant`](super::Channel::grant).
     fn drained(&mut self) {}
+
+    /// Answers [`Channel::request_position`](super::Channel::request_position).
+    fn position(&mut self, _answer: PositionAnswer) {}
 }
 
 /// The successful result of an operation.
@@ -70,8 +75,21 @@ pub struct Delivery<'a> {
     pub count: Option<u32>,
     /// The message's offset, if it is in a stream.
     pub stream_offset: Option<u64>,
+    /// Where the message is stored; `None` for a direct reply.
+    pub place: Option<Place>,
     /// The message as clients see it.
     pub message: Message,
+}
+
+/// The location of a message, which is the same for each delivery on any node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The queue or partition.
+    pub queue: QueueId,
+    /// The message's offset.
+    pub offset: Offset,
+    /// No message below this offset will be delivered again. It is 0 for streams and browsers.
+    pub floor: Offset,
 }
 
 /// A message that a client has fetched with a get.

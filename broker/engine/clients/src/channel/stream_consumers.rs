@@ -143,7 +143,16 @@ impl Channel {
                 self.on_arrival(
                     ctx,
                     sink,
-                    Arrival { consumer, queue, offset, redelivered: false, count: None, is_in_window: true, message },
+                    Arrival {
+                        consumer,
+                        queue,
+                        offset,
+                        floor: Offset(0),
+                        redelivered: false,
+                        count: None,
+                        is_in_window: true,
+                        message,
+                    },
                 );
             }
         }
@@ -178,8 +187,16 @@ impl Channel {
             {
                 message.properties = properties;
             }
-            let arrival =
-                Arrival { consumer, queue, offset, redelivered: false, count: None, is_in_window: is_last, message };
+            let arrival = Arrival {
+                consumer,
+                queue,
+                offset,
+                floor: Offset(0),
+                redelivered: false,
+                count: None,
+                is_in_window: is_last,
+                message,
+            };
             self.on_arrival(ctx, sink, arrival);
         }
     }

@@ -37,6 +37,7 @@ impl Channel {
     /// [`ChannelError::ConsumerTimeout`] or [`ChannelError::QueueTimeout`].
     pub fn check_timeouts(&mut self, ctx: &mut Context, now: Instant) -> Result<(), ChannelError> {
         self.check_deliveries(ctx, now)?;
+        self.check_position_request(ctx, now)?;
         self.check_request(ctx, now)
     }
 

@@ -4,6 +4,7 @@
 //! touches no shared counter.
 
 mod firehose;
+mod topology;
 mod written;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use crate::report::ConnectionInfo;
 use crate::settings::Settings;
 use crate::streams::Streams;
 use firehose::Firehose;
+pub use topology::Topology;
 use written::WrittenDeliveries;
 
 /// A message from a queue to a channel. Protocols pass it on without inspecting it.
@@ -170,6 +172,11 @@ impl Context {
     #[must_use]
     pub fn access(&self) -> &Access {
         &self.access
+    }
+
+    /// Sets the value of `{client_id}` in topic permissions. Call it before the first operation.
+    pub fn set_client_id(&mut self, client_id: &str) {
+        self.access.set_client_id(client_id);
     }
 
     /// This connection as the owner of exclusive queues.

@@ -9,7 +9,7 @@ use warren_replication::types::NodeId;
 
 use super::OperationError;
 use crate::auth::{Decisions, Identity};
-use crate::authorization::{Action, DEFAULT_EXCHANGE, Principal, Tag, permits};
+use crate::authorization::{Action, ClientId, DEFAULT_EXCHANGE, Principal, Tag, permits};
 use crate::sites;
 
 /// On whose behalf a connection or request acts, and in which virtual host.
@@ -24,6 +24,8 @@ pub struct Access {
     /// The client's user, or the link's owner.
     principal: Principal,
     is_link: bool,
+    /// Set for an MQTT client.
+    client: Option<Arc<ClientId>>,
 }
 
 /// The state that was announced to another site's link when it connected.
@@ -37,14 +39,28 @@ impl Access {
     /// The access of one of the node's own links, which has the rights of its owner.
     #[must_use]
     pub fn link(owner: Principal, vhost: &str) -> Self {
-        Self { user: String::new(), vhost: vhost.to_owned(), visitor: None, principal: owner, is_link: true }
+        Self {
+            user: String::new(),
+            vhost: vhost.to_owned(),
+            visitor: None,
+            principal: owner,
+            is_link: true,
+            client: None,
+        }
     }
 
     /// The access of a user who has logged in.
     #[must_use]
     pub fn of(identity: Identity, vhost: &str) -> Self {
         let user = identity.name.clone();
-        Self { user, vhost: vhost.to_owned(), visitor: None, principal: Principal::User(identity), is_link: false }
+        Self {
+            user,
+            vhost: vhost.to_owned(),
+            visitor: None,
+            principal: Principal::User(identity),
+            is_link: false,
+            client: None,
+        }
     }
 
     /// Whether this is one of the node's own links and not a client.
@@ -58,6 +74,11 @@ impl Access {
     #[must_use]
     pub fn token(&self) -> Option<&Grants> {
         self.principal.grants().filter(|_| !self.is_link).map(|grants| &**grants)
+    }
+
+    /// Sets the value of `{client_id}` in topic permissions.
+    pub fn set_client_id(&mut self, client_id: &str) {
+        self.client = Some(Arc::new(ClientId::new(client_id)));
     }
 
     /// Replaces the client's access token.
@@ -232,7 +253,7 @@ impl Access {
         exchange: &str,
         routing_key: &str,
     ) -> Result<(), OperationError> {
-        if self.may(catalog, Action::Route { verb, exchange, key: routing_key }) {
+        if self.may(catalog, Action::Route { verb, exchange, key: routing_key, client: self.client.as_deref() }) {
             return Ok(());
         }
         Err(self.refused(format_args!("topic '{routing_key}' in {}", self.exchange(exchange))))

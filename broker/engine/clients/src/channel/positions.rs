@@ -1,0 +1,98 @@
+//! Reads and writes a position of an ordinary queue (REPLICATION.md §4.10), in which a protocol can keep the state of a
+//! session. The channel does not wait for the answer.
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use warren_catalog::Verb;
+use warren_queue_messages::{Expected, NamedAnswer, NamedRequest};
+use warren_replication::positions::StoredPosition;
+use warren_replication::types::{Offset, QueueId};
+use warren_shard::step::Local;
+
+use super::{Channel, Sink};
+use crate::context::Context;
+use crate::error::ChannelError;
+
+/// A request about one position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PositionRequest {
+    /// Answered by [`PositionAnswer::Found`].
+    Read,
+    /// Stores this offset and metadata if the position is as expected.
+    Write(Expected, Offset, Bytes),
+}
+
+/// A queue's answer, which reflects all earlier commits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PositionAnswer {
+    /// The result of a read.
+    Found(Option<StoredPosition>),
+    /// The write is committed.
+    Stored,
+    /// The position is not as expected. A write that is repeated after a failover may conflict with its first attempt.
+    Conflict,
+    /// The queue was deleted, stores no positions, or has reached their size limit.
+    Refused,
+}
+
+/// A request that is under way.
+#[derive(Debug)]
+pub(super) struct Asked {
+    queue: QueueId,
+    request: u64,
+    since: Instant,
+}
+
+impl Channel {
+    /// Sends a request about the position `name` of a queue. The answer goes to [`Sink::position`]. An unanswered earlier
+    /// request is withdrawn. Requires storage format 3.
+    ///
+    /// # Errors
+    /// The queue does not exist or may not be read.
+    pub fn request_position(
+        &mut self,
+        ctx: &mut Context,
+        queue: &str,
+        name: Bytes,
+        request: PositionRequest,
+    ) -> Result<(), ChannelError> {
+        let queue = ctx.operate(|operations| operations.queue(queue, Some(Verb::Read)))?;
+        self.withdraw_position_request(ctx);
+        let named = Box::new(match request {
+            PositionRequest::Read => NamedRequest::Position(name),
+            PositionRequest::Write(expected, offset, metadata) => {
+                NamedRequest::StorePosition { name, expected, position: Some((offset, metadata)) }
+            }
+        });
+        let request = ctx.clients.next_request_id();
+        self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
+        self.position_request = Some(Box::new(Asked { queue, request, since: Instant::now() }));
+        ctx.batch.push(queue, Local::Named { connection: ctx.info.id, channel: self.number, request, named });
+        Ok(())
+    }
+
+    /// Handles a queue's answer; `None` if the queue was deleted.
+    pub(super) fn on_position(&mut self, sink: &mut impl Sink, request: u64, answer: Option<NamedAnswer>) {
+        if self.position_request.take_if(|asked| asked.request == request).is_some() {
+            sink.position(match answer {
+                Some(NamedAnswer::Positions(mut found)) => PositionAnswer::Found(found.pop().map(|(_, it)| it)),
+                Some(NamedAnswer::Stored) => PositionAnswer::Stored,
+                Some(NamedAnswer::Conflict) => PositionAnswer::Conflict,
+                _ => PositionAnswer::Refused,
+            });
+        }
+    }
+
+    pub(super) fn check_position_request(&self, ctx: &Context, now: Instant) -> Result<(), ChannelError> {
+        match &self.position_request {
+            Some(asked) if now - asked.since >= ctx.settings().queue_timeout => Err(ChannelError::QueueTimeout),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn withdraw_position_request(&mut self, ctx: &mut Context) {
+        if let Some(Asked { queue, request, .. }) = self.position_request.take().map(|asked| *asked) {
+            ctx.batch.push(queue, Local::Withdraw { connection: ctx.info.id, channel: self.number, request });
+        }
+    }
+}
