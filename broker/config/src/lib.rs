@@ -14,6 +14,7 @@ mod lenient;
 mod listeners;
 mod load;
 mod log;
+mod mqtt;
 mod network;
 mod oauth;
 mod options;
@@ -38,6 +39,7 @@ pub use lenient::{deserialize_lenient, remove_value};
 pub use listeners::{Protocol, ProtocolListener};
 pub use load::{load, options};
 pub use log::{Console, Level, LogConfig, LogFormat};
+pub use mqtt::MqttConfig;
 pub use network::{InvalidNetwork, Network};
 pub use oauth::OauthConfig;
 pub use options::{

@@ -23,6 +23,10 @@ pub struct Config {
     pub kafka: crate::KafkaConfig,
     /// The listeners for clients of RabbitMQ's stream protocol.
     pub stream: crate::StreamConfig,
+    /// The listeners and options for MQTT clients.
+    pub mqtt: crate::MqttConfig,
+    /// The listeners for MQTT over WebSocket.
+    pub web_mqtt: crate::WebSocketConfig,
     /// The listeners and options for STOMP clients.
     pub stomp: crate::StompConfig,
     /// The listeners for STOMP over WebSocket.

@@ -210,6 +210,8 @@ impl Config {
                 ),
             }
         }
+        problems.extend(self.mqtt.problems());
+        problems.extend(self.web_mqtt.problems("web-mqtt"));
         problems.extend(self.web_stomp.problems("web-stomp"));
         problems.extend(self.web_amqp.problems("web-amqp"));
         if known(&["auth", "oauth"]) {
