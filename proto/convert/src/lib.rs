@@ -7,8 +7,13 @@
 pub mod amqp091;
 pub mod amqp10;
 pub mod batch;
+mod headers;
 pub mod kafka;
 pub mod keys;
+pub mod mqtt;
+mod original;
 pub mod select;
 pub mod stomp;
 mod stream;
+
+pub use original::Original;

@@ -29,6 +29,8 @@ pub struct BareFormat {
     pub take_position: fn(&mut Bytes) -> Option<Origin>,
     /// Like `header`, for the application properties and annotations in the sections of an AMQP 1.0 message.
     pub amqp10_header: FindHeader,
+    /// Like `header`, for the user properties in the body of an MQTT message.
+    pub mqtt_header: FindHeader,
     /// Adds or replaces annotations in a message of any format.
     pub annotate: fn(&mut Message, &[Annotation]),
 }

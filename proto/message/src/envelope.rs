@@ -29,6 +29,8 @@ impl Format {
     pub const KAFKA_BATCH: Self = Self(2);
     /// Entries of a chunk of RabbitMQ's stream protocol, in the body.
     pub const STREAM_BATCH: Self = Self(3);
+    /// The topic, flags, properties and payload of an MQTT message, in the body.
+    pub const MQTT: Self = Self(4);
 }
 
 /// The attributes of a message that the engine acts on.

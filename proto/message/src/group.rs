@@ -71,6 +71,7 @@ impl BareFormat {
             GroupKey::Header(name) => match envelope::format(message.envelope) {
                 Format::AMQP_091 => (self.header)(message.properties, name)?,
                 Format::AMQP_10 => (self.amqp10_header)(message.body, name)?,
+                Format::MQTT => (self.mqtt_header)(message.body, name)?,
                 _ => return None,
             },
         };

@@ -10,6 +10,7 @@ mod reason;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+pub mod topic;
 mod wire;
 
 pub use encode::PublishHead;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
-use warren_convert::amqp10::Original;
+use warren_convert::Original;
 use warren_convert::amqp091;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};

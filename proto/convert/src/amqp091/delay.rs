@@ -4,7 +4,7 @@ use warren_amqp::{FieldTable, Properties, Value};
 use warren_message::Message;
 
 use super::{BARE, converted, mark};
-use crate::amqp10::Original;
+use crate::Original;
 
 /// The header with the delay in milliseconds.
 pub const HEADER: &str = "x-delay";

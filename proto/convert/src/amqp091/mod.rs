@@ -20,6 +20,7 @@ pub const BARE: BareFormat = BareFormat {
     take_sequence: origin::take_sequence,
     take_position: origin::take_position,
     amqp10_header: crate::amqp10::header,
+    mqtt_header: crate::mqtt::header,
     annotate: crate::amqp10::annotate,
 };
 
@@ -32,10 +33,11 @@ const SHORT: usize = u8::MAX as usize;
 /// properties. An ID or a routing key that is too long for 0-9-1 moves to the header `x-message-id` or `x-routing-key`.
 #[inline]
 pub fn convert(message: &mut Message) {
-    if message.envelope.format() == Format::AMQP_10 {
-        crate::amqp10::to_091(message);
-    } else if !message.fits_bare() {
-        translate(message);
+    match message.envelope.format() {
+        Format::AMQP_10 => crate::amqp10::to_091(message),
+        Format::MQTT => crate::mqtt::to_091(message),
+        _ if !message.fits_bare() => translate(message),
+        _ => {}
     }
     message.envelope = EncodedEnvelope::default();
 }

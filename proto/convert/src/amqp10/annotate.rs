@@ -6,12 +6,15 @@ use warren_amqp10::{Encode, Sections, Value, encode, section};
 use warren_message::{Annotation, Format, Message};
 
 use super::to_091::MAX_HEADERS;
-use crate::amqp091::mark;
+use crate::amqp091::{converted, mark};
 
 /// Adds or replaces message annotations, which are headers in AMQP 0-9-1.
 pub(crate) fn annotate(message: &mut Message, annotations: &[Annotation]) {
     let decoded = annotations.iter().map(|(name, value)| (&name[..], Value::take(&mut &value[..]).unwrap_or_default()));
     let annotations: Vec<_> = decoded.collect();
+    if message.envelope.format() == Format::MQTT {
+        message.properties = converted(message.clone()).properties;
+    }
     if let Some(properties) = in_headers(&message.properties, &annotations) {
         message.properties = properties;
     }

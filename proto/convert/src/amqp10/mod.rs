@@ -21,7 +21,7 @@ pub(crate) use annotate::annotate;
 pub use deliver::{Delivered, encode_for_delivery};
 pub use from_091::{encode_from_091, queue_address};
 pub(crate) use publish::header;
-pub use publish::{Original, envelope, needs_view};
+pub use publish::{envelope, needs_view};
 pub(crate) use to_091::to_091;
 pub use to_091::view;
 pub use values::{encode_field, encode_table, table};

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use warren_amqp10::section::{header, property};
 use warren_amqp10::{Sections, Value};
-use warren_message::{Envelope, Format, Message};
+use warren_message::{Envelope, Format};
 
 use super::to_091;
 use super::values::seconds;
-use crate::amqp091::{self, BARE};
+use crate::amqp091;
 
 /// The annotation with the time before which a message is not delivered, in milliseconds since 1970.
 const DELIVERY_TIME: &str = "x-opt-delivery-time";
@@ -62,28 +62,5 @@ pub(crate) fn header<'a>(message: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>>
     match sections.annotations.get(name).or_else(|| sections.application_properties.get(name))? {
         Value::String(bytes) | Value::Symbol(bytes) | Value::Binary(bytes) => Some(Cow::Borrowed(bytes)),
         other => Some(Cow::Owned(other.as_i64()?.to_string().into_bytes())),
-    }
-}
-
-/// The sections of an AMQP 1.0 message, which are kept while the broker changes the message's 0-9-1 form.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Original(Option<Bytes>);
-
-impl Original {
-    /// Keeps nothing if the message has another format.
-    #[must_use]
-    pub fn of(message: &Message) -> Self {
-        Self((message.envelope.format() == Format::AMQP_10).then(|| message.body.clone()))
-    }
-
-    /// Makes the changed 0-9-1 form an AMQP 1.0 message again, with its properties as the view.
-    #[must_use]
-    pub fn restore(&self, changed: Message) -> Message {
-        let Some((source, sections)) = self.0.as_ref().and_then(|it| Some((it, Sections::parse(it).ok()?))) else {
-            return changed;
-        };
-        let mut restored = envelope(source, &sections, &changed.properties);
-        restored.annotations.sender = BARE.envelope_of(&changed).annotations.sender;
-        Message { envelope: restored.encode(), body: source.clone(), ..changed }
     }
 }

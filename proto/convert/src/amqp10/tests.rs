@@ -6,7 +6,8 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_amqp10::{Sections, Value as Amqp10};
 use warren_message::{Envelope, Format, Message};
 
-use super::{Delivered, Original, encode_for_delivery, encode_from_091};
+use super::{Delivered, encode_for_delivery, encode_from_091};
+use crate::Original;
 use crate::amqp091::converted;
 
 fn to_091(sections: impl Into<Bytes>) -> (PropertiesBuilder, Message) {

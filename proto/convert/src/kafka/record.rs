@@ -7,6 +7,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_kafka::batch::{Builder, Record, RecordSet};
 use warren_message::Message;
 
+use crate::headers::as_bytes;
 use crate::keys::{KEY, TOMBSTONE};
 
 /// The header that counts the headers that did not fit.
@@ -66,21 +67,6 @@ pub fn to_amqp(records: &RecordSet, record: &Record<'_>) -> (Bytes, Bytes) {
     (builder.encode(), records.share(record.value.unwrap_or_default()))
 }
 
-/// The bytes of a header's value. The outer `None` means that a record cannot carry it, and the inner one is null.
-fn header_bytes(value: &Value) -> Option<Option<Cow<'_, [u8]>>> {
-    let text = match value {
-        Value::LongStr(bytes) | Value::Octets(bytes) => return Some(Some(Cow::Borrowed(bytes))),
-        Value::Void => return Some(None),
-        Value::Bool(truth) => truth.to_string(),
-        Value::F32(number) => number.to_string(),
-        Value::F64(number) => number.to_string(),
-        Value::Decimal { scale, value } => format!("{value}e-{scale}"),
-        Value::Timestamp(seconds) => seconds.to_string(),
-        other => other.as_i64()?.to_string(),
-    };
-    Some(Some(Cow::Owned(text.into_bytes())))
-}
-
 /// Appends a bare 0-9-1 message to a batch. The timestamp is in milliseconds since 1970.
 pub(super) fn push(batch: &mut Builder, offset_delta: u32, timestamp: i64, message: &Message) {
     let mut properties = Properties::parse(&message.properties).map(|parsed| parsed.to_builder()).unwrap_or_default();
@@ -90,7 +76,7 @@ pub(super) fn push(batch: &mut Builder, offset_delta: u32, timestamp: i64, messa
     let mut key = is_keyed.then(|| Cow::Borrowed(&message.routing_key[..]));
     let (mut value, mut headers) = (Some(&message.body[..]), Vec::new());
     for (name, field) in &fields {
-        match header_bytes(field) {
+        match as_bytes(field) {
             Some(bytes) if name == KEY => key = bytes,
             _ if name == TOMBSTONE && *field == Value::Bool(true) && message.body.is_empty() => value = None,
             bytes => headers.extend(bytes.map(|bytes| (&name[..], bytes))),

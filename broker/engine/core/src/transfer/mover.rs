@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tracing::warn;
 use warren_amqp::Properties;
 use warren_catalog::{Queue, State, Value};
-use warren_convert::amqp10::Original;
+use warren_convert::Original;
 use warren_convert::amqp091::{self, mark};
 use warren_message::{Message, Origin, RemoteQueue};
 use warren_queue::{DeadLetter, Reason};
