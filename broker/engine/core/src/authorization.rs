@@ -63,7 +63,7 @@ impl Tag {
 }
 
 /// An action in a virtual host, with the resource that it concerns.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action<'a> {
     /// Open a connection.
     Connect,

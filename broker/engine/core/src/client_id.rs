@@ -19,6 +19,14 @@ struct Expanded {
     pattern: Pattern,
 }
 
+impl PartialEq for ClientId {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
+}
+
+impl Eq for ClientId {}
+
 impl ClientId {
     pub(crate) fn new(id: &str) -> Self {
         Self { id: id.into(), expanded: Mutex::default() }
