@@ -12,31 +12,47 @@ use crate::{amqp091, batch};
 /// The priority of a message that has none, in JMS and AMQP 1.0.
 const DEFAULT_PRIORITY: u8 = 4;
 
+/// The bytes of a message that one step of a selector searches or converts.
+const BYTES_PER_STEP: usize = 4;
+
 /// Whether a message matches, or any message of a batch. `now` is in milliseconds since 1970.
 #[must_use]
 pub fn matches(selector: &Selector, message: &Message, now: u64) -> bool {
-    let evaluate = |read: &dyn Fn(&Field) -> Option<Value>| {
+    evaluate(selector, message, now, &mut 0)
+}
+
+/// Like [`matches()`], and adds the cost to `steps`. See [`Selector::evaluate`].
+pub fn evaluate(selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
+    // Each field is found by a linear search of `searched` bytes.
+    let mut with_fields = |searched: usize, read: &dyn Fn(&Field) -> Option<Value>| {
         let value = |field: &Field| match field {
             Field::JmsClientId => message.envelope.decode()?.annotations.client.map(Value::Bytes),
             _ => read(field),
         };
-        selector.matches(&selector.fields().iter().map(|it| value(it).unwrap_or_default()).collect::<Vec<_>>(), now)
+        let values: Vec<_> = selector.fields().iter().map(|it| value(it).unwrap_or_default()).collect();
+        *steps += values.len().max(1) * searched / BYTES_PER_STEP;
+        selector.evaluate(&values, now, steps)
     };
     match message.envelope.format() {
-        _ if message.envelope.is_batch() => {
-            batch::split(message).is_ok_and(|all| all.iter().any(|(_, message)| matches(selector, message, now)))
-        }
+        _ if message.envelope.is_batch() => batch::split(message).is_ok_and(|all| {
+            *steps += all.iter().map(|(_, message)| message.weight()).sum::<usize>() / BYTES_PER_STEP;
+            all.iter().any(|(_, message)| evaluate(selector, message, now, steps))
+        }),
         Format::AMQP_10 => {
             let sections = Sections::parse(&message.body).unwrap_or_default();
+            let searched = message.body.len() - sections.body.len() + message.properties.len();
             // The broker adds headers such as `x-death` to the 0-9-1 view.
-            evaluate(&|field| of_amqp10(&message.body, &sections, field).or_else(|| added(message, field)))
+            with_fields(searched, &|field| of_amqp10(&message.body, &sections, field).or_else(|| added(message, field)))
         }
         Format::AMQP_091 => {
             let properties = Properties::parse(&message.properties).ok();
             let headers = properties.as_ref().and_then(Properties::headers).unwrap_or_default();
-            evaluate(&|field| of_amqp091(properties.as_ref()?, &headers, field))
+            with_fields(message.properties.len(), &|field| of_amqp091(properties.as_ref()?, &headers, field))
         }
-        _ => matches(selector, &amqp091::converted(message.clone()), now),
+        _ => {
+            *steps += message.weight() / BYTES_PER_STEP;
+            evaluate(selector, &amqp091::converted(message.clone()), now, steps)
+        }
     }
 }
 

@@ -5,6 +5,11 @@ use std::cmp::Ordering;
 use crate::field::Value;
 use crate::like::Pattern;
 
+/// The cost of an operand or a condition, in steps.
+const NODE_STEPS: usize = 8;
+/// The bytes of two strings that one step compares.
+const BYTES_PER_STEP: usize = 32;
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Comparison {
     Equal,
@@ -50,12 +55,16 @@ pub(crate) enum Expression {
 pub(crate) struct Evaluation<'a> {
     pub(crate) values: &'a [Value],
     pub(crate) now: u64,
+    /// The steps that patterns may still take.
     pub(crate) like_steps: usize,
+    /// The steps taken outside of patterns.
+    pub(crate) other_steps: usize,
 }
 
 impl Evaluation<'_> {
     /// `None` means unknown.
     pub(crate) fn truth(&mut self, expression: &Expression) -> Option<bool> {
+        self.other_steps += NODE_STEPS;
         match expression {
             Expression::And(parts) => all(parts.iter().map(|part| self.truth(part))),
             Expression::Or(parts) => any(parts.iter().map(|part| self.truth(part))),
@@ -84,7 +93,7 @@ impl Evaluation<'_> {
     }
 
     fn value(&mut self, expression: &Expression) -> Value {
-        match expression {
+        let value = match expression {
             Expression::Literal(value) => value.clone(),
             Expression::Field(index) => self.values.get(*index).cloned().unwrap_or_default(),
             Expression::Now => Value::Integer(self.now.into()),
@@ -93,7 +102,9 @@ impl Evaluation<'_> {
                 others.iter().fold(first, |left, (it, right)| it.apply(&left, &self.value(right)).unwrap_or_default())
             }
             condition => self.truth(condition).map_or(Value::Null, Value::Bool),
-        }
+        };
+        self.other_steps += NODE_STEPS + if let Value::Bytes(text) = &value { text.len() / BYTES_PER_STEP } else { 0 };
+        value
     }
 }
 

@@ -82,7 +82,16 @@ impl Selector {
     /// milliseconds since 1970.
     #[must_use]
     pub fn matches(&self, values: &[Value], now: u64) -> bool {
-        Evaluation { values, now, like_steps: MAX_LIKE_STEPS }.truth(&self.0.expression) == Some(true)
+        self.evaluate(values, now, &mut 0)
+    }
+
+    /// Like [`Self::matches`], and adds the cost to `steps`. A step takes about as long as comparing one character of a
+    /// `LIKE` pattern.
+    pub fn evaluate(&self, values: &[Value], now: u64, steps: &mut usize) -> bool {
+        let mut evaluation = Evaluation { values, now, like_steps: MAX_LIKE_STEPS, other_steps: 0 };
+        let truth = evaluation.truth(&self.0.expression);
+        *steps += MAX_LIKE_STEPS - evaluation.like_steps + evaluation.other_steps;
+        truth == Some(true)
     }
 }
 

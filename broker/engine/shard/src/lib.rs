@@ -8,6 +8,7 @@
 //! link (§4.8, §6.8 of docs/REPLICATION.md).
 
 mod alarms;
+mod allowance;
 mod bodies;
 mod cleaner;
 mod client;

@@ -11,10 +11,11 @@ pub struct Settings {
     pub bare: BareFormat,
     /// Reads the keys of a compacted stream's records. By default, none has a key.
     pub keys: KeyFormat,
-    /// Evaluates a selector for a message, at a time in milliseconds since 1970. By default, all fields are null.
-    pub selects: fn(&Selector, &Message, u64) -> bool,
-    /// How many messages the selectors and browsers of a queue may examine in one turn.
-    pub scan_messages: usize,
+    /// Evaluates a selector for a message, at a time in milliseconds since 1970, and adds its steps to a counter. By
+    /// default, all fields are null.
+    pub selects: fn(&Selector, &Message, u64, &mut usize) -> bool,
+    /// How many steps the selectors and browsers of a queue or stream may take in one turn.
+    pub scan_steps: usize,
     /// The number of keys at which a pass of key compaction stops collecting. Each takes up to 75 bytes.
     pub cleaner_keys: usize,
     /// A pass begins when this many bytes were appended since the last one, and at least as many as that one left.
@@ -77,8 +78,8 @@ impl Settings {
         Self {
             bare,
             keys: KeyFormat::NONE,
-            selects: |selector, _, now| selector.matches(&[], now),
-            scan_messages: 8_192,
+            selects: |selector, _, now, steps| selector.evaluate(&[], now, steps),
+            scan_steps: 1 << 20,
             cleaner_keys: 400_000,
             cleaner_bytes: 16 << 20,
             cleaner_delay: 15_000_000,

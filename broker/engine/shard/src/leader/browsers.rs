@@ -55,23 +55,20 @@ impl Leader {
         readers.extend(queue.next_offset());
         starved.drain(..).for_each(|key| readers.fetched(&key, 0));
         while let Some(turn) = readers.turn() {
-            let matches = |message: &_| {
-                selectors
-                    .get(&turn.key)
-                    .is_none_or(|selector| (cluster.settings.selects)(selector, message, cluster.wall))
-            };
+            let selector = selectors.get(&turn.key);
+            scan.allowance.begin_run();
             let (mut messages, mut bytes, mut next, mut is_starved) = (Vec::new(), 0, turn.next, false);
             while messages.len() < turn.messages && bytes < turn.bytes && !is_starved {
                 let Some(offset) = queue.first_ready_from(next) else {
                     next = next.max(readers.end());
                     break;
                 };
-                match scan.find(offset, &self.supply.bodies) {
-                    Found::Message(message) if matches(&message) => {
+                match scan.find(offset, selector, &self.supply.bodies, cluster) {
+                    Found::Match(message) => {
                         bytes += message.weight() as u64;
                         messages.push((Offset(offset), message));
                     }
-                    Found::Message(_) | Found::Bodiless => {}
+                    Found::Other => {}
                     Found::Later => is_starved = true,
                 }
                 next = offset + u64::from(!is_starved);

@@ -93,7 +93,8 @@ impl Leader {
         // Messages from a backup were in the queue before.
         if let Some(selector) = self.rules.selector.as_ref().filter(|_| session.kind != SessionKind::Restore) {
             unwanted.extend(
-                (0..messages.len()).filter(|nth| !(settings.selects)(selector, &messages[*nth].1, log.clock.wall)),
+                (0..messages.len())
+                    .filter(|nth| !(settings.selects)(selector, &messages[*nth].1, log.clock.wall, &mut 0)),
             );
         }
         if !refuses && !knows && !refuses_batches && misrouted.is_empty() && unwanted.is_empty() {

@@ -6,17 +6,20 @@ use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::Index;
+use warren_selector::Selector;
 
+use crate::allowance::Allowance;
 use crate::bodies::{Bodies, Budget};
+use crate::cluster_view::ClusterView;
 use crate::pages::{Page, Pages};
 use crate::seek::{Seek, Wanted};
 use crate::settings::Settings;
 
 /// The result of looking for a message.
 pub(super) enum Found {
-    Message(Message),
-    /// The log has no such message, so it is about to be settled (§6.3).
-    Bodiless,
+    Match(Message),
+    /// The message does not match. Or the log has no such message, so it is about to be settled (§6.3).
+    Other,
     /// The scan continues after a read of the log.
     Later,
 }
@@ -27,29 +30,46 @@ pub(super) struct Scan {
     pub(super) seek: Seek,
     /// The first message that was missing in this turn.
     missing: Option<u64>,
-    /// How many more messages may be examined in this turn.
-    allowance: usize,
+    /// The first message that had to wait because the allowance was spent. Reading it only causes another turn.
+    postponed: Option<u64>,
+    pub(super) allowance: Allowance,
 }
 
 impl Scan {
     pub(super) fn begin_turn(&mut self, settings: &Settings) {
-        (self.missing, self.allowance) = (None, settings.scan_messages);
+        (self.missing, self.postponed, self.allowance) = (None, None, Allowance::new(settings.scan_steps));
     }
 
-    /// Looks for a ready message. When the turn's allowance is used up, the read only causes another turn.
-    pub(super) fn find(&mut self, offset: u64, bodies: &Bodies) -> Found {
-        if self.allowance > 0 {
-            let found = bodies.get(offset).map(Found::Message).or_else(|| {
-                let stored = self.pages.from(offset)?.0.first().filter(|stored| stored.offset.0 == offset);
-                Some(stored.map_or(Found::Bodiless, |stored| Found::Message(stored.message.clone())))
-            });
-            if let Some(found) = found {
-                self.allowance -= 1;
-                return found;
+    /// Examines a ready message. Without a selector, every message matches.
+    pub(super) fn find(
+        &mut self,
+        offset: u64,
+        selector: Option<&Selector>,
+        bodies: &Bodies,
+        cluster: &ClusterView<'_>,
+    ) -> Found {
+        if self.allowance.is_spent() {
+            self.postponed.get_or_insert(offset);
+            return Found::Later;
+        }
+        let found = bodies.get(offset).map(Some).or_else(|| {
+            let stored = self.pages.from(offset)?.0.first().filter(|stored| stored.offset.0 == offset);
+            Some(stored.map(|stored| stored.message.clone()))
+        });
+        match (found, selector) {
+            (Some(Some(message)), Some(selector)) => match self.allowance.selects(selector, &message, cluster) {
+                true => Found::Match(message),
+                false => Found::Other,
+            },
+            (Some(message), _) => {
+                self.allowance.pass();
+                message.map_or(Found::Other, Found::Match)
+            }
+            (None, _) => {
+                self.missing.get_or_insert(offset);
+                Found::Later
             }
         }
-        self.missing.get_or_insert(offset);
-        Found::Later
     }
 
     /// Keeps a committed entry, so that consumers at the end of the queue need no reads.
@@ -63,7 +83,7 @@ impl Scan {
             return None;
         }
         self.seek.next().or_else(|| {
-            let offset = self.missing.take()?;
+            let offset = self.missing.take().or(self.postponed.take())?;
             Some(self.pages.entry_after(offset).map_or(Wanted::Offset(offset), |index| Wanted::Index(index, offset)))
         })
     }

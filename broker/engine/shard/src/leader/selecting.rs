@@ -60,13 +60,12 @@ impl Leader {
         cluster: &ClusterView<'_>,
     ) -> Option<()> {
         let (queue, scan, settings) = (self.queue.as_mut()?, self.scan.as_mut()?, cluster.settings);
+        scan.allowance.begin_run();
         let (offset, message) = loop {
             let (offset, selector) = queue.selection_head(id)?;
-            match scan.find(offset, &self.supply.bodies) {
-                Found::Message(message) if (settings.selects)(selector, &message, cluster.wall) => {
-                    break (offset, message);
-                }
-                Found::Message(_) | Found::Bodiless => queue.skip(id, offset),
+            match scan.find(offset, Some(selector), &self.supply.bodies, cluster) {
+                Found::Match(message) => break (offset, message),
+                Found::Other => queue.skip(id, offset),
                 Found::Later => return None,
             }
         };

@@ -8,6 +8,7 @@ use warren_replication::types::Index;
 use super::fetches::Source;
 use super::searches::{Searcher, Target};
 use super::{Stream, filter, first};
+use crate::allowance::Allowance;
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
 use crate::settings::Settings;
@@ -17,6 +18,7 @@ impl Stream {
     pub(super) fn serve_readers(&mut self, replica: &Replica, cluster: &ClusterView<'_>) {
         let settings = cluster.settings;
         let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
+        let mut allowance = Allowance::new(settings.scan_steps);
         while let Some(turn) = readers.turn() {
             let (next, limit) = (turn.next.max(first(state)), readers.end());
             if next >= limit {
@@ -29,26 +31,31 @@ impl Stream {
                 self.searches.start(by, Target::Offset(next), settings.read_bytes, &self.pages, replica);
                 continue;
             };
-            let wanted = self.filters.get(&turn.key);
-            let matches = |message: &Message| {
-                wanted.is_none_or(|(filter, selector)| {
-                    filter::matches(filter.as_deref(), &settings.bare, message)
-                        && selector.as_ref().is_none_or(|selector| (settings.selects)(selector, message, cluster.wall))
-                })
-            };
-            let (mut messages, mut bytes, mut next) = (Vec::new(), 0, end.min(limit));
+            let (values, selector) =
+                self.filters.get(&turn.key).map_or((None, None), |it| (it.0.as_deref(), it.1.as_ref()));
+            let (mut messages, mut bytes, mut next, mut is_postponed) = (Vec::new(), 0, end.min(limit), false);
+            allowance.begin_run();
             for stored in page.iter().take_while(|stored| stored.offset.0 < limit) {
-                if messages.len() >= turn.messages || bytes >= turn.bytes {
-                    next = stored.offset.0;
+                is_postponed = selector.is_some() && allowance.is_spent();
+                if messages.len() >= turn.messages || bytes >= turn.bytes || is_postponed {
+                    next = stored.offset.0.max(turn.next);
                     break;
                 }
-                if filter::is_visible(state, stored) && matches(&stored.message) {
+                if filter::is_visible(state, stored)
+                    && filter::matches(values, &settings.bare, &stored.message)
+                    && selector.is_none_or(|selector| allowance.selects(selector, &stored.message, cluster))
+                {
                     bytes += stored.message.weight() as u64;
                     self.totals.delivered += stored.message.span();
                     messages.push((stored.offset, stored.message.clone()));
                 }
             }
-            readers.gave(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, false);
+            readers.gave(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_postponed);
+            if is_postponed {
+                // The read only causes another turn.
+                let by = Searcher::Reader(turn.key);
+                self.searches.start(by, Target::Offset(next), settings.read_bytes, &self.pages, replica);
+            }
             self.outboxes.to(turn.key.process).read(turn.key, next, messages);
         }
     }

@@ -15,6 +15,7 @@ use warren_replication::types::{
     Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, SessionKind,
     Version,
 };
+use warren_selector::{Dialect, Selector};
 use warren_shard::step::{Effects, Input, Local, QueueInfo, QueueStatus, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
 
@@ -213,6 +214,24 @@ fn body(offset: u64) -> Bytes {
 /// Memory for only a few entries, so that the sparse map of a log soon has gaps.
 fn small() -> Settings {
     Settings { queue_cache: 8 << 10, shard_cache: 8 << 10, read_bytes: 2 << 10, ..crate::settings() }
+}
+
+#[test]
+fn an_expensive_filter_takes_many_turns() {
+    let mut node = Node::new(Rules::default(), Settings { scan_steps: 1 << 17, ..crate::settings() });
+    node.publish(200);
+    // About 20,000 steps, so the allowance of a turn covers only a few messages.
+    let expensive = format!("'{}' NOT LIKE '%{}b'", "a".repeat(300), "a".repeat(100));
+    let spec = ConsumerSpec {
+        selector: Selector::parse(Dialect::Sql, &expensive).ok(),
+        reading: Some(Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None }),
+        ..ConsumerSpec::new(key(1))
+    };
+    let start = node.now;
+    node.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
+    assert_eq!(node.read(1), Vec::from_iter(0..200));
+    let turns = node.now.micros_since(start) / 1_000;
+    assert!(turns >= 200 / 8, "{turns} turns");
 }
 
 #[test]

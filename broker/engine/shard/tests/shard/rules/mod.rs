@@ -43,6 +43,7 @@ struct Node {
     reads: Vec<ReadRequest>,
     /// The number of reads so far.
     log_reads: usize,
+    turns: usize,
     published: u64,
     /// The exchange to which it publishes.
     exchange: Bytes,
@@ -68,7 +69,7 @@ impl Node {
             transfer_messages: 4,
             read_bytes: 64,
             selects: selectors::selects,
-            scan_messages: 500,
+            scan_steps: 1 << 17,
             ..crate::settings()
         };
         settings.replica.gather_delay = gather_delay;
@@ -82,6 +83,7 @@ impl Node {
             ticket: 0,
             reads: Vec::new(),
             log_reads: 0,
+            turns: 0,
             published: 0,
             exchange: Bytes::new(),
             numbers: 0,
@@ -150,6 +152,7 @@ impl Node {
             }
         }
         self.log_reads += effects.reads.len();
+        self.turns += 1;
         self.reads.append(&mut effects.reads);
         self.requests.extend(effects.requests.drain(..).map(|(_, request)| request));
         self.heard.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));

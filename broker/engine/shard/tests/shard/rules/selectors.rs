@@ -17,9 +17,9 @@ thread_local! {
 }
 
 /// Evaluates a selector, and counts that.
-pub(super) fn selects(selector: &Selector, message: &Message, now: u64) -> bool {
+pub(super) fn selects(selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
     EVALUATIONS.set(EVALUATIONS.get() + 1);
-    warren_convert::select::matches(selector, message, now)
+    warren_convert::select::evaluate(selector, message, now, steps)
 }
 
 fn selector(text: &str) -> Option<Selector> {
@@ -98,6 +98,26 @@ fn a_selector_examines_each_message_of_a_long_queue_once() {
     assert_eq!(offsets(&node.send_numbers(LENGTH..LENGTH + 250)), [LENGTH + 249]);
     assert_eq!((EVALUATIONS.get() - evaluations, node.log_reads), (250, reads), "new messages need no reads");
     assert_eq!(node.ready(), LENGTH + 250 - 41);
+}
+
+#[test]
+fn an_expensive_selector_takes_many_turns_and_does_not_starve_a_cheap_one() {
+    // About 20,000 steps, so the allowance of a turn covers only a few messages.
+    let expensive = format!("'{}' LIKE '%{}b' OR n = 199", "a".repeat(300), "a".repeat(100));
+    for reading in [None, Some(Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None })] {
+        let mut node = Node::new(Rules::default());
+        node.send_numbers(0..200);
+        let consumers = [expensive.as_str(), "n = 198"].map(|text| {
+            let spec =
+                ConsumerSpec { selector: selector(text), reading: reading.clone(), ..ConsumerSpec::new(node.key()) };
+            Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })
+        });
+        let turns = node.turns;
+        node.turn(consumers);
+        node.settle_down();
+        assert_eq!(offsets(&node.heard), [198, 199]);
+        assert!(node.turns - turns >= 200 / 8, "{} turns", node.turns - turns);
+    }
 }
 
 #[test]
