@@ -20,6 +20,10 @@ def row(columns: dict[str, dict[str, set[str]]]) -> Row:
             for column, roles in columns.items()}
 
 
+def load() -> dict[str, Row]:
+    return json.loads(RECORDED.read_text())["cases"]
+
+
 def save(version: str, rows: dict[str, Row]) -> None:
     def line(name: str) -> str:
         return f"{json.dumps(name)}: {json.dumps(dict(sorted(rows[name].items())))}"
@@ -38,7 +42,7 @@ def differing(recorded: Row, found: Row) -> set[tuple[str, str, str, str]]:
 
 def compare(rows: dict[str, Row], complete: bool) -> list[str]:
     """Returns the differences that are not listed, and the listed ones that no longer exist."""
-    recorded = json.loads(RECORDED.read_text())["cases"]
+    recorded = load()
     listed = tomllib.loads(DIFFERENCES.read_text())["difference"]
     problems = [f"{name}: recorded, but there is no such case" for name in recorded if complete and name not in rows]
     problems += [f"{name}: in {DIFFERENCES.name}, but there is no such case"

@@ -53,11 +53,13 @@ def rows(matrix: Matrix, form: str) -> dict[str, recording.Row]:
             for case in SHARED if (case.name, form) in matrix.outcomes}
 
 
-def record(http_port: int, amqp_port: int) -> None:
+def record(http_port: int, amqp_port: int, words: list[str]) -> None:
     endpoint = Endpoint("rabbitmq", http_port, amqp_port)
     version = eventually("serving HTTP", lambda: endpoint.get("overview"))["rabbitmq_version"]
-    matrix = run(SHARED, [endpoint], is_warren=False)
-    recording.save(version, rows(matrix, endpoint.form))
+    cases = [case for case in SHARED if not words or any(word in case.name for word in words)]
+    matrix = run(cases, [endpoint], is_warren=False)
+    found = recording.load() | rows(matrix, endpoint.form)
+    recording.save(version, {case.name: found[case.name] for case in SHARED if case.name in found})
     print(f"recorded {matrix.cells} cells of RabbitMQ {version}")
 
 
@@ -96,7 +98,7 @@ def main() -> None:
     # The nodes are detached, so they must also be stopped when this process is terminated.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if arguments.record:
-        record(*arguments.record)
+        record(*arguments.record, arguments.words)
     elif not check(arguments.words):
         sys.exit(1)
 
