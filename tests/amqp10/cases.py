@@ -2,6 +2,7 @@
 
 import socket
 import struct
+import urllib.parse
 
 import pika
 from wire import (
@@ -152,8 +153,27 @@ def permissions(broker):
     yield "declare", attempt(lambda: limited().request("PUT", "/queues/forbidden", {}))
     yield "declare by address", attempt(lambda: limited().receiver("forbidden").drain())
     yield "anonymous", attempt(lambda: limited().sender(None).publish(message(b"", properties={"to": address})))
+    broker.connect().request("POST", "/bindings", {"source": "amq.direct", "destination_queue": "private", "binding_key": "k", "arguments": {}})
+    yield "list bindings", attempt(lambda: [it["binding_key"] for it in limited().request("GET", "/bindings?src=amq.direct&dstq=private&key=k")[1]])
     for user in (b"limited", b"guest", b"\xff", b"g" * 300):
         yield f"user ID {user[:7]}", attempt(lambda user=user: limited().sender("/exchanges/amq.fanout").publish(message(b"", properties={"user_id": user})))
+
+
+@case
+def sessions_in_the_api(broker):
+    client = broker.connect()
+    address = declare(client, "listed", "stream")
+    client.sender(address, attach={"snd_mode": ubyte(0)}).publish(message(b""))
+    client.sender(None)
+    filters = symbolic({"rabbitmq:stream-offset-spec": Described(Symbol("rabbitmq:stream-offset-spec"), "first")})
+    client.receiver(address, 5, filter=filters, attach={"snd_mode": ubyte(0)}).receive()
+    name = urllib.parse.quote("{}:{} -> {}:{}".format(*client.socket.getsockname(), *client.socket.getpeername()))
+    (session,) = broker.eventually("listed", lambda: broker.http("GET", f"/api/connections/{name}/sessions"))
+    # The brokers choose these numbers.
+    chosen = lambda row, *keys: row | {key: type(row[key]).__name__ for key in keys}
+    yield "incoming", [chosen(link, "credit", "max_message_size") for link in session.pop("incoming_links")]
+    yield "outgoing", session.pop("outgoing_links")
+    yield "session", chosen(session, "handle_max", "incoming_window", "next_outgoing_id")
 
 
 @case

@@ -14,13 +14,17 @@ import pika
 from cluster import WARREN, Cluster, eventually, in_sync
 from wire import Client
 
-__all__ = ["WARREN", "Broker", "Cluster", "eventually", "in_sync", "websocket_port"]
+__all__ = ["WARREN", "Broker", "Cluster", "eventually", "in_sync", "listener_port", "websocket_port"]
 
 
 def websocket_port(node):
+    return listener_port(node, "http/web-amqp")
+
+
+def listener_port(node, protocol):
     def look():
         own = (it for it in node.get("/api/overview")["listeners"] if it["node"] == node.name)
-        return next((it["port"] for it in own if it["protocol"] == "http/web-amqp"), None)
+        return next((it["port"] for it in own if it["protocol"] == protocol), None)
 
     return eventually(f"listening on {node.name}", look)
 

@@ -13,6 +13,6 @@ elif [[ ${2:-} == artemis ]]; then
     "$python" -m unittest shovels.WithArtemis
 else
     "$python" conformance.py
-    "$python" -m unittest test_server test_jms test_bench shovels.WithWarren
+    "$python" -m unittest test_server test_jms test_logins test_copies test_bench shovels.WithWarren
     "$python" failover.py proton
 fi

@@ -109,6 +109,21 @@ class Jms(unittest.TestCase):
         self.assertIsNone(receiver.detach().error)
         self.assertEqual(self.client.request("GET", "/queues/jms.durable.name%7Ctest")[0], 404)
 
+    def test_a_client_id_has_one_connection_until_that_closes_or_its_node_fails(self):
+        first, second, third = (node.port for node in self.cluster.nodes)
+        connect = lambda port, name="sole": self.broker.connect(port, container=name, desired=symbols("sole-connection-for-container"))
+        holder = connect(first)
+        self.assertEqual(attempt(lambda: connect(second)), ["close", "amqp:invalid-field"])
+        self.broker.connect(second, container="sole")
+        for name in ("a" * 300, "a" * 301, *["ID:0c2b7a52-5a3e-4d0f-9c55-3f6b1e0d7a11:1"] * 2):
+            connect(second, name)
+        holder.send("close")
+        holder.receive("close")
+        connect(third)
+        self.cluster.nodes[2].kill()
+        self.addCleanup(self.cluster.up)
+        eventually("taken over", lambda: not isinstance(attempt(lambda: connect(first)), list))
+
     def test_a_commit_and_a_delivery_time_survive_the_loss_of_the_leader(self):
         target = declare(self.client, "failover")
         leader = self.cluster.named(eventually("in sync", in_sync(self.cluster.nodes[0], "failover", 3))["leader"])

@@ -3,6 +3,8 @@
 import pathlib
 import tempfile
 import unittest
+import urllib.error
+import urllib.parse
 
 from cases import attempt, bodies, declare, filled, take
 from harness import Broker, Cluster, eventually, in_sync
@@ -98,15 +100,21 @@ class Server(unittest.TestCase):
         (redriven,) = take(receiver, 1)
         self.assertEqual([due.bare, redriven.bare, "x-opt-deaths" in redriven.annotations], [message(**bare), message(**bare), False])
 
-    def test_a_backup_keeps_the_bare_message(self):
-        bare = message(properties={"subject": "saved", "correlation_id": b"\0"}, application={"count": long(7)}, value=[1])
-        address, node = declare(self.client, "saved"), self.cluster.nodes[0]
-        self.assertEqual(self.client.sender(address).publish(bare), ["accepted"])
-        with tempfile.TemporaryDirectory() as directory:
-            node.warren("backup", f"{directory}/backup", "--queue", "saved")
-            self.broker.http("DELETE", "/api/queues/%2F/saved")
-            node.warren("restore", f"{directory}/backup")
-        self.assertEqual(take(self.broker.connect().receiver(address), 1)[0].bare, bare)
+    def test_a_schedule_command_is_accepted_whether_or_not_it_matches(self):
+        self.client.request("PUT", "/exchanges/timeouts", {"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}})
+        sender = self.client.sender("/exchanges/timeouts")
+        self.client.request("POST", "/bindings", {"source": "timeouts", "destination_queue": (address := declare(self.client, "timeouts"))[8:]})
+        send = lambda name, **annotations: sender.publish(message(name.encode(), annotations=annotations, properties={"message_id": name}))
+        outcomes = [send("1", **{"x-delay": 3_600_000}), send("2", **{"x-scheduled": "cancel"}), send("1", **{"x-scheduled": "move", "x-delay": 1})]
+        self.assertEqual((outcomes, bodies(take(self.client.receiver(address), 1))), ([["accepted"]] * 3, [1]))
+
+    def test_only_connections_of_this_protocol_have_sessions(self):
+        self.broker.channel()
+        name = eventually("listed", lambda: next((it["name"] for it in self.broker.http("GET", "/api/connections") if it["protocol"] == "AMQP 0-9-1"), None))
+        for connection, status in ((urllib.parse.quote(name), 400), ("missing", 404)):
+            with self.assertRaises(urllib.error.HTTPError) as refused:
+                self.broker.http("GET", f"/api/connections/{connection}/sessions")
+            self.assertEqual(refused.exception.code, status)
 
     def test_only_optional_annotations_may_be_added(self):
         receiver = self.client.receiver(filled(self.client, "forged", 1))
@@ -136,7 +144,8 @@ class Faults(unittest.TestCase):
         broker.http("PUT", "/api/policies/%2F/single", {"pattern": "^stalled$", "definition": {"ha-mode": "nodes", "ha-params": [doomed.name]}})
         local, client = broker.connect(doomed.port), broker.connect(survivor.port)
         annotated = filled(local, "annotated", 1, queue_leader_locator="client-local")
-        stalled = client.sender(declare(local, "stalled", "classic"))
+        address = declare(local, "stalled", "classic")
+        stalled = {size: client.sender(address) for size in (100_000, 1_000_000)}
         self.assertEqual(eventually("in sync", in_sync(doomed, "annotated", 3))["leader"], doomed.name)
         receiver = client.receiver(annotated)
         for annotations in ({"x-opt-a": 1, "x-opt-b": 1}, {"x-opt-b": 2}):
@@ -145,15 +154,17 @@ class Faults(unittest.TestCase):
         receiver.detach()
         doomed.kill()
 
-        # The messages would exceed the connection's publish budget if the link's credit did not end.
-        payload, sent = message(bytes(100_000)), 0
-        stalled.await_credit()
-        while sent < 400 and stalled.limit > stalled.count:
-            stalled.send(payload)
-            client.flow(handle=stalled.handle, count=stalled.count, echo=True)
-            stalled.await_credit(lambda _: True)
-            sent += 1
-        self.assertLess(sent, 400)
+        # Each link sends all that its credit allows. 17 of the large messages would exceed the connection's publish budget.
+        for size, sender in stalled.items():
+            sender.await_credit()
+            while sender.limit > sender.count:
+                while sender.limit > sender.count:
+                    sender.send(message(bytes(size)))
+                client.flow(handle=sender.handle, count=sender.count, echo=True)
+                client.sync()
+                flows = [it for it in client.frames if it.kind == "flow" and it.handle == sender.handle]
+                sender.limit = flows[-1].count + flows[-1].credit
+                self.assertLess(sender.count * size, 8 << 20)
         self.assertEqual(client.sender(annotated).publish(message(b"1")), ["accepted"])
         first, second = take(client.receiver(annotated), 2)
         self.assertEqual([first.annotations["x-opt-a"], first.annotations["x-opt-b"], "x-opt-a" in second.annotations], [1, 2, False])

@@ -171,20 +171,20 @@ class Closed(Exception):
 class Client:
     """A connection with one session."""
 
-    def __init__(self, port, user="guest", password=None, window=1 << 20, transport=None, **options):
+    def __init__(self, port, user="guest", password=None, window=1 << 20, transport=None, mechanism="PLAIN", **options):
         self.socket = transport or socket.create_connection(("127.0.0.1", port), TIMEOUT)
         self.frames, self.links, self.window = [], [], window
         self.received = self.sent = self.deliveries = self.heartbeats = 0
         self.socket.sendall(SASL_HEADER)
         assert self.read(8) == SASL_HEADER
         self.mechanisms = self.receive("mechanisms").offered
-        self.send("init", mechanism=Symbol("PLAIN"), response=f"\0{user}\0{password or user}".encode())
+        self.send("init", mechanism=Symbol(mechanism), response=f"\0{user}\0{password or user}".encode() if mechanism == "PLAIN" else b"")
         if code := self.receive("outcome").code:
             self.socket.close()
             raise PermissionError(code)
         self.socket.sendall(AMQP_HEADER)
         assert self.read(8) == AMQP_HEADER
-        self.send("open", container="test", **options)
+        self.send("open", **{"container": "test"} | options)
         self.open = self.receive("open")
         self.send("begin", next_outgoing=0, incoming_window=window, outgoing_window=1 << 30)
         try:

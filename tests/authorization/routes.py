@@ -292,6 +292,8 @@ SHARED = [
     get("consumers/$vhost", OBSERVE),
     get("connections/$connection", MONITOR, shows="$client", refused_as=HIDDEN),
     get("connections/$connection/channels", MONITOR, shows="$user", refused_as=HIDDEN),
+    # The connection uses AMQP 0-9-1.
+    get("connections/$connection/sessions", MONITOR, success="400", refused_as=HIDDEN),
     get("channels/$connection%20(1)", MONITOR, shows="$tag", refused_as=HIDDEN),
     get("connections/username/$user", MONITOR, shows="$vhost"),
     get("connections/$caller-connection", ANY_TAG, needs=(caller_connects,), per_caller=True),

@@ -26,7 +26,7 @@ export class Cluster {
     const cluster = new Cluster();
     cluster.program = program;
     cluster.data = await mkdtemp(join(process.env.TMPDIR ?? tmpdir(), 'warren-page.'));
-    await cluster.up('--nodes', '3', '--amqp-port', '0', '--http-port', '0');
+    await cluster.up('--nodes', '3', '--amqp-port', '0', '--http-port', '0', '--set', 'stomp.listen=127.0.0.1:0');
     return cluster;
   }
 
@@ -65,11 +65,34 @@ export class Cluster {
     return text ? JSON.parse(text) : null;
   }
 
+  /** Starts a light load with one publisher and one consumer that use this protocol, and returns its process. */
+  async trickle(protocol) {
+    const { listeners } = await this.api('GET', 'overview');
+    const scheme = protocol === 'stomp' ? 'stomp' : 'amqp';
+    const { port } = listeners.find((listener) => listener.protocol === scheme && listener.node === 'node-2');
+    const uris = {
+      uri: `${scheme}://guest:guest@127.0.0.1:${port}`,
+      'declare-uri': `amqp://guest:guest@${this.nodes[1].amqp}`,
+    };
+    return this.bench({ ...uris, protocol, rate: 5, 'queue-prefix': protocol });
+  }
+
+  bench(how, ...more) {
+    const options = Object.entries({ duration: '10m', ...how }).flatMap(([name, value]) => [
+      `--${name}`,
+      String(value),
+    ]);
+    this.loads.push(spawn(this.program, ['bench', ...more, ...options], { stdio: 'ignore' }));
+    return this.loads.at(-1);
+  }
+
   /** Publishes to queues and consumes from them until the cluster stops. */
   busy(prefix, { queues, consumers, rate }) {
     const uri = (nth) => ['--uri', `amqp://guest:guest@${this.nodes[nth].amqp}`];
-    const how = { queues, publishers: queues, consumers, rate, duration: '10m', size: 300, 'queue-prefix': prefix };
-    const options = Object.entries(how).flatMap(([name, value]) => [`--${name}`, String(value)]);
-    this.loads.push(spawn(this.program, ['bench', ...uri(1), ...uri(2), ...options], { stdio: 'ignore' }));
+    this.bench(
+      { queues, publishers: queues, consumers, rate, size: 300, 'queue-prefix': prefix },
+      ...uri(1),
+      ...uri(2),
+    );
   }
 }

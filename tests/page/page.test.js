@@ -330,6 +330,31 @@ test('client lists are paginated and identical on all nodes', async () => {
   for (const queue of ['fed', 'eaten']) await cluster.api('DELETE', `queues/%2F/${queue}`);
 });
 
+test('AMQP 1.0 and STOMP connections are listed with their consumers, and can be closed', async (t) => {
+  for (const [protocol, shown] of [
+    ['amqp10', 'AMQP 1-0'],
+    ['stomp', 'STOMP'],
+  ]) {
+    const load = await cluster.trickle(protocol);
+    t.after(() => load.kill());
+    const consumer = await until('it consumes', async () =>
+      (await cluster.api('GET', 'consumers')).find(({ queue }) => queue.name.startsWith(protocol)),
+    );
+    const name = consumer.channel_details.connection_name;
+    await view(page, base(), 'connections');
+    await page.getByRole('row').filter({ hasText: shown }).getByTitle(name).click();
+    await page.getByRole('heading', { name: 'Channels (1)' }).waitFor();
+    if (protocol === 'amqp10')
+      await page.getByRole('row').filter({ hasText: 'receiver' }).getByText(`/queues/${consumer.queue.name}`).waitFor();
+    assert.deepEqual(await accessibilityViolations(page), []);
+    await button('Close connection…').click();
+    await dialog().getByRole('button', { name: 'Close connection' }).click();
+    await until('it is closed', async () => (await cluster.api('GET', 'connections')).every((it) => it.name !== name));
+    load.kill();
+    await cluster.api('DELETE', `queues/%2F/${consumer.queue.name}`);
+  }
+});
+
 test('scheduled messages are listed, rescheduled and canceled', async () => {
   await cluster.api('PUT', 'exchanges/%2F/later', {
     type: 'x-delayed-message',

@@ -85,6 +85,58 @@ pub struct ConnectionReport {
     pub channels: Vec<ChannelReport>,
     /// Set for a connection of the stream protocol.
     pub streams: Option<StreamReport>,
+    /// Set for an AMQP 1.0 connection.
+    pub sessions: Option<Vec<SessionReport>>,
+}
+
+/// The current state of an AMQP 1.0 session. Its windows count transfer frames.
+#[derive(Clone, Debug, Default)]
+pub struct SessionReport {
+    /// The number in the session's frames.
+    pub channel_number: u16,
+    /// The highest handle that a link may have.
+    pub handle_max: u32,
+    /// The ID of the client's next transfer.
+    pub next_incoming_id: u32,
+    /// The transfers that the client may send.
+    pub incoming_window: u32,
+    /// The ID of the node's next transfer.
+    pub next_outgoing_id: u32,
+    /// The transfers that the node may send.
+    pub remote_incoming_window: u32,
+    /// The outgoing window that the client has last announced.
+    pub remote_outgoing_window: u32,
+    /// The deliveries that the client has not settled.
+    pub unsettled: u64,
+    /// The attached links, sorted by handle.
+    pub links: Vec<LinkReport>,
+}
+
+/// The current state of an AMQP 1.0 link.
+#[derive(Clone, Debug, Default)]
+pub struct LinkReport {
+    /// The link's number in its session.
+    pub handle: u32,
+    /// The link's name.
+    pub name: String,
+    /// Whether the client sends on this link.
+    pub is_incoming: bool,
+    /// The node's end of the link; `None` for an anonymous target or a transaction coordinator.
+    pub address: Option<String>,
+    /// The queue that an outgoing link consumes from; empty if there is none.
+    pub queue: String,
+    /// Whether messages are sent settled; `None` if the sender decides per message.
+    pub is_settled: Option<bool>,
+    /// The largest message in bytes, if there is a limit.
+    pub max_message_size: Option<u64>,
+    /// The source's filters, each with a `name`, a `descriptor` and a `value`.
+    pub filters: Vec<FieldTable>,
+    /// The link's delivery count.
+    pub delivery_count: u32,
+    /// The messages that the sender may send.
+    pub credit: u32,
+    /// The publishes that wait for their queues.
+    pub unconfirmed: u64,
 }
 
 /// The publishers and subscriptions of a connection of the stream protocol.

@@ -2,7 +2,8 @@
 //! annotation of its message. Addresses that begin with `/` keep their usual meaning.
 
 use warren_amqp::ShortStr;
-use warren_amqp10::{Sections, Symbols, condition};
+use warren_amqp10::transport::Open;
+use warren_amqp10::{Fields, Sections, Symbol, Symbols, condition};
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Arguments, Value};
 use warren_clients::channel::Declare;
@@ -12,7 +13,11 @@ use crate::address::{Address, short};
 use crate::fault::Fault;
 
 /// The capabilities of a connection by which JMS clients enable their features.
-pub(crate) const CAPABILITIES: [&str; 2] = ["SHARED-SUBS", "DELAYED_DELIVERY"];
+pub(crate) const CAPABILITIES: [&str; 3] = ["SHARED-SUBS", "DELAYED_DELIVERY", SOLE_CONNECTION];
+/// The capability by which a client asks to be the only one with its container ID.
+const SOLE_CONNECTION: &str = "sole-connection-for-container";
+/// The bytes of a client ID that fit into the name of its lock.
+const MAX_CLIENT_ID: usize = 200;
 /// The annotation with the type of a message's destination.
 const DESTINATION_TYPE: &str = "x-opt-jms-dest";
 const MAX_PRIORITY: u8 = 9;
@@ -77,6 +82,31 @@ pub(crate) fn declaration(ctx: &Context, name: String, is_shared: bool) -> Decla
     }
     arguments.extend(is_shared.then(|| ("x-message-groups".to_owned(), Value::Bool(true))));
     Declare { name, durable: true, arguments, ..Declare::default() }
+}
+
+/// Ensures that no other connection in the virtual host has the client ID, if the client asks for that.
+pub(crate) async fn lock_client_id(ctx: &mut Context, open: &Open) -> Result<(), Fault> {
+    let id = &open.container_id;
+    // Locking generated IDs would cost every JMS connection two changes of the catalog.
+    if !open.desired_capabilities.contains(SOLE_CONNECTION) || is_generated(id) {
+        return Ok(());
+    }
+    let name = match &id[..id.floor_char_boundary(MAX_CLIENT_ID)] {
+        whole if whole == id => format!("amq.client-id.{id}"),
+        start => format!("amq.client-id.{start}{:016x}", warren_message::group_hash(id.as_bytes())),
+    };
+    if ctx.lock_name(&name).await? {
+        return Ok(());
+    }
+    let mut fault = Fault::connection(condition::INVALID_FIELD, format_args!("client ID '{id}' is in use"));
+    fault.error.info = Fields::default().with("invalid-field", &Symbol::from("container-id"));
+    Err(fault)
+}
+
+/// Whether a client ID has the form `ID:UUID:NUMBER`, which Qpid JMS generates if the application sets none.
+fn is_generated(id: &str) -> bool {
+    let is_uuid = |text: &str| text.len() == 36 && text.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
+    id.strip_prefix("ID:").and_then(|rest| rest.split_once(':')).is_some_and(|(uuid, _)| is_uuid(uuid))
 }
 
 #[cfg(test)]

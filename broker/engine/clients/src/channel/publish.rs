@@ -200,6 +200,13 @@ impl Channel {
         self.confirms.waiting()
     }
 
+    /// The bytes that these publishes count against the connection's publish budget.
+    #[inline]
+    #[must_use]
+    pub fn unconfirmed_bytes(&self) -> usize {
+        self.confirms.bytes()
+    }
+
     /// Passes all due confirms to the sink. See [`Context::next_confirming_channel`].
     pub fn send_confirms(&mut self, ctx: &mut Context, sink: &mut impl Sink) {
         self.is_confirming = false;

@@ -25,7 +25,7 @@ use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents};
 use crate::net::ReadHalf;
 use crate::registry::Request;
-use crate::report::{ChannelReport, ConnectionReport, StreamReport};
+use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
 use alarm::Alarm;
 pub use alarm::AlarmNotice;
 pub use closing::ClosingConnection;
@@ -108,6 +108,13 @@ pub enum CloseReason {
 /// An operator's request for the state of the connection.
 #[derive(Debug)]
 pub struct ReportRequest(oneshot::Sender<ConnectionReport>);
+
+impl ReportRequest {
+    fn answer(self, report: ConnectionReport) {
+        // The requester may have timed out.
+        let _ = self.0.send(report);
+    }
+}
 
 impl Connection {
     pub(crate) fn new(mut context: Context, requests: mpsc::Receiver<Request>, stop: &CancellationToken) -> Self {
@@ -272,27 +279,37 @@ impl Connection {
 
     /// Answers a request for the state of the connection and its open channels.
     pub fn send_report<'a>(&self, request: ReportRequest, channels: impl Iterator<Item = &'a Channel>) {
-        let mut channels: Vec<ChannelReport> = channels.map(|channel| channel.report(&self.context)).collect();
-        channels.sort_by_key(|channel| channel.number);
-        self.answer(request, channels, None);
+        request.answer(self.report(channels));
     }
 
     /// Answers a request for the state of a connection that has publishers and subscriptions instead of channels.
     pub fn send_stream_report(&self, request: ReportRequest, streams: StreamReport) {
-        self.answer(request, Vec::new(), Some(streams));
+        request.answer(ConnectionReport { streams: Some(streams), ..self.report(std::iter::empty()) });
     }
 
-    fn answer(&self, request: ReportRequest, channels: Vec<ChannelReport>, streams: Option<StreamReport>) {
-        // The requester may have timed out.
-        let _ = request.0.send(ConnectionReport {
+    /// Answers a request for the state of an AMQP 1.0 connection, which has a channel for each link.
+    pub fn send_session_report<'a>(
+        &self,
+        request: ReportRequest,
+        channels: impl Iterator<Item = &'a Channel>,
+        sessions: Vec<SessionReport>,
+    ) {
+        request.answer(ConnectionReport { sessions: Some(sessions), ..self.report(channels) });
+    }
+
+    fn report<'a>(&self, channels: impl Iterator<Item = &'a Channel>) -> ConnectionReport {
+        let mut channels: Vec<ChannelReport> = channels.map(|channel| channel.report(&self.context)).collect();
+        channels.sort_by_key(|channel| channel.number);
+        ConnectionReport {
             info: Arc::clone(&self.context.info),
             state: self.alarm.state(),
             received: self.received,
             sent: self.sent,
             pending: self.pending as u64,
             channels,
-            streams,
-        });
+            streams: None,
+            sessions: None,
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! touches no shared counter.
 
 mod firehose;
+mod lock;
 mod topology;
 mod written;
 

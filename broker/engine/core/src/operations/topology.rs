@@ -155,6 +155,26 @@ impl Operations<'_> {
         Ok(is_bound.then_some(Command::Unbind(bind)))
     }
 
+    /// The bindings that differ from `like` at most in their arguments. As in RabbitMQ, listing them needs no permission
+    /// on either end.
+    ///
+    /// # Errors
+    /// The user has lost access to the virtual host.
+    pub fn bindings_like(&self, like: &Bind) -> Result<Vec<Bind>, OperationError> {
+        self.access.check_vhost(self.catalog)?;
+        let vhost = &self.access.vhost;
+        let destination = match &like.destination {
+            DestinationName::Exchange(name) => Some(Destination::Exchange(name.clone())),
+            DestinationName::Queue(name) => {
+                self.catalog.queue_named(vhost, name).ok().map(|it| Destination::Queue(it.0))
+            }
+        };
+        let all = self.catalog.exchange(vhost, &like.exchange).into_iter().flat_map(|exchange| &exchange.bindings);
+        let found =
+            all.filter(|it| Some(&it.destination) == destination.as_ref() && it.routing_key == like.routing_key);
+        Ok(found.map(|it| Bind { arguments: it.arguments.clone(), ..like.clone() }).collect())
+    }
+
     /// Looks up the destination of a binding. The outer error means that the user may not bind it,
     /// the inner one that there is no such destination, or, if it is `wanted`, that another
     /// connection owns it.

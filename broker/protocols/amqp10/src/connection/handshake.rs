@@ -41,29 +41,36 @@ pub(super) struct Opened {
     pub(super) connection: Connection,
     /// The interval in which the client needs a frame.
     pub(super) keepalive: Option<Duration>,
+    /// The client's `open`.
+    pub(super) open: Open,
 }
 
-/// Runs the handshake. The node's `open` is in the output afterwards.
+/// Runs the handshake. If it succeeds, the caller must [`answer`] the client's `open`.
 pub(super) async fn negotiate(server: &Amqp10Server, wire: &mut Wire, handshake: &Handshake) -> Result<Opened, Failed> {
     let settings = &server.settings;
     wire.exchange_header(SASL_HEADER).await?;
     let login = authenticate(server, wire, handshake).await?;
     wire.exchange_header(AMQP_HEADER).await?;
     let opened = match wire.next_body().await? {
-        Ok(Body::Open(open)) => open_connection(settings, wire, handshake, login, &open).await,
+        Ok(Body::Open(open)) => open_connection(settings, wire, handshake, login, *open).await,
         Ok(_) => Err(Fault::connection(condition::ILLEGAL_STATE, "expected open")),
         Err(fault) => Err(fault),
     };
+    opened.map_err(|fault| {
+        answer(settings, wire, handshake, false);
+        wire.out.frames.frame(0, &Close { error: Some(*fault.error) });
+        Failed
+    })
+}
+
+/// Writes the node's `open`. A `close` must follow if the connection is not accepted.
+pub(super) fn answer(settings: &Settings, wire: &mut Wire, handshake: &Handshake, is_accepted: bool) {
     let mut own = own_open(settings, handshake);
-    if opened.is_err() {
+    if !is_accepted {
         // Qpid's clients wait for the reason in `close` if they see this property.
         own.properties = own.properties.with("amqp:connection-establishment-failed", &true);
     }
     wire.out.frames.frame(0, &own);
-    opened.map_err(|fault| {
-        wire.out.frames.frame(0, &Close { error: Some(*fault.error) });
-        Failed
-    })
 }
 
 async fn authenticate(server: &Amqp10Server, wire: &mut Wire, handshake: &Handshake) -> Result<Login, Failed> {
@@ -99,7 +106,7 @@ async fn open_connection(
     wire: &mut Wire,
     handshake: &Handshake,
     login: Login,
-    open: &Open,
+    open: Open,
 ) -> Result<Opened, Fault> {
     let refuse = |text: String| Err(Fault::connection(condition::NOT_ALLOWED, text));
     if !handshake.clients().broker().catalog().reads_format_3() {
@@ -117,7 +124,7 @@ async fn open_connection(
     wire.out.container_id = open.container_id.clone().into();
     let vhost = open.hostname.as_ref().and_then(|name| name.strip_prefix("vhost:")).unwrap_or(&settings.default_vhost);
     let tuning = Tuning { frame_max, ..settings.tuning };
-    let request = handshake::Open { vhost, properties: client_properties(open), tuning, visitor: None };
+    let request = handshake::Open { vhost, properties: client_properties(&open), tuning, visitor: None };
     let connection = handshake.open(login, request).await.map_err(|error| {
         let condition = match error {
             OpenError::UnknownVhost(_) => condition::NOT_FOUND,
@@ -129,7 +136,7 @@ async fn open_connection(
     })?;
     let info = connection.context.info();
     info!(user = info.user, vhost = info.vhost, container = open.container_id, "open");
-    Ok(Opened { connection, keepalive: idle_timeout.map(|timeout| Duration::from_millis((timeout / 2).into())) })
+    Ok(Opened { connection, open, keepalive: idle_timeout.map(|timeout| Duration::from_millis((timeout / 2).into())) })
 }
 
 /// The client's properties and its container ID, for operators.

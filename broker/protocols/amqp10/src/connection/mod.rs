@@ -87,17 +87,24 @@ impl Client {
         let settings = &server.settings;
         let mut wire = Wire { socket, frames: FrameReader::new(settings.tuning.frame_max), out: Shared::default() };
         let negotiated = handshake.with_timeout(handshake::negotiate(&server, &mut wire, &handshake)).await?;
-        let Ok(Opened { connection, keepalive }) = negotiated else {
+        let Ok(Opened { mut connection, keepalive, open }) = negotiated else {
             wire.shut_down(handshake.clients().settings().close_timeout).await;
             return None;
         };
+        // The handshake's timeout must not cancel this, because only closing the connection releases the lock.
+        let locked = crate::jms::lock_client_id(&mut connection.context, &open).await;
+        handshake::answer(settings, &mut wire, &handshake, locked.is_ok());
         let keepalive = keepalive.map(|period| {
             let mut interval = tokio::time::interval_at(Instant::now() + period, period);
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             interval
         });
         let heartbeat = (settings.tuning.heartbeat > 0).then(Heartbeat::default);
-        Some(Box::new(Self { wire, connection, sessions: FxHashMap::default(), heartbeat, keepalive }))
+        let client = Box::new(Self { wire, connection, sessions: FxHashMap::default(), heartbeat, keepalive });
+        let Err(fault) = locked else { return Some(client) };
+        drop(handshake);
+        client.finish(fault.into()).await;
+        None
     }
 
     async fn run_turns(&mut self) -> Result<Infallible, End> {
@@ -172,8 +179,12 @@ impl Client {
                 self.wire.out.head = BytesMut::new();
             }
             Event::Report(request) => {
-                self.connection
-                    .send_report(request, self.sessions.values().flat_map(Session::links).map(Link::channel));
+                let channels = self.sessions.values().flat_map(Session::links).map(Link::channel);
+                self.connection.send_session_report(
+                    request,
+                    channels,
+                    self.sessions.values().map(Session::report).collect(),
+                );
             }
             Event::Close(reason @ CloseReason::TokenExpired) => {
                 return Err(Fault::connection(condition::UNAUTHORIZED_ACCESS, reason).into());

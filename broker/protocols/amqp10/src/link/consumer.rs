@@ -6,6 +6,7 @@ use bytes::Bytes;
 use warren_amqp10::transport::{Attach, Flow, sender_settle_mode};
 use warren_amqp10::{FrameWriter, condition};
 use warren_clients::channel::Delivery;
+use warren_clients::report::LinkReport;
 use warren_convert::amqp10::{Delivered, encode_for_delivery};
 
 use super::Turn;
@@ -71,6 +72,12 @@ impl Consumer {
             sent_settled: None,
             fault: None,
         }
+    }
+
+    pub(super) fn report(&self, report: &mut LinkReport) {
+        (report.delivery_count, report.credit) = (self.delivery_count, self.credit);
+        report.max_message_size = Some(self.max_size).filter(|size| *size < u64::MAX);
+        report.queue = self.queue.clone().unwrap_or_default();
     }
 
     /// Applies the client's flow. Returns the new credit if the channel must be given it.

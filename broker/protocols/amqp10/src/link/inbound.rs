@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp10::condition;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Attach, Transfer};
+use warren_clients::report::LinkReport;
 
 use super::Turn;
 use crate::fault::Fault;
@@ -43,6 +44,11 @@ impl Inbound {
     #[inline]
     pub(crate) fn credit(&self) -> u32 {
         self.credit
+    }
+
+    pub(super) fn report(&self, report: &mut LinkReport) {
+        (report.delivery_count, report.credit) = (self.delivery_count, self.credit);
+        report.max_message_size = Some(self.max_size);
     }
 
     /// Replaces the client's credit.

@@ -9,9 +9,11 @@ mod filters;
 mod inbound;
 mod plan;
 mod publisher;
+mod report;
 mod sink;
 mod steps;
 mod subscriptions;
+mod window;
 
 use std::collections::VecDeque;
 
@@ -24,6 +26,7 @@ use warren_catalog::Verb;
 use warren_clients::ChannelError;
 use warren_clients::channel::{Channel, ClosingChannel, Disposition};
 use warren_clients::context::{Context, ProposalResult, QueueEvent};
+use warren_clients::report::LinkReport;
 
 use crate::connection::Shared;
 use crate::fault::Fault;
@@ -102,6 +105,8 @@ pub(crate) struct Link {
     queue: String,
     /// The result of the channel's last operation, until it is processed.
     completed: Option<Completed>,
+    /// Set when the link is attached.
+    description: Option<Box<LinkReport>>,
 }
 
 /// The answer to an attach that fails. A detach must follow (part 2.6.3).
@@ -142,6 +147,7 @@ impl Link {
             on_close: Vec::new(),
             queue: String::new(),
             completed: None,
+            description: None,
         }
     }
 
@@ -316,6 +322,7 @@ impl Link {
             _ => {}
         }
         turn.shared.frames.frame(turn.transport.channel, &*answer);
+        self.description = Some(Box::new(report::of_answer(&answer)));
         flow.map_or(Ok(()), |flow| self.on_flow(turn, &flow))
     }
 

@@ -1,7 +1,4 @@
 //! A link on which the client publishes.
-//!
-//! The link's credit follows its confirms and is sized by bytes, so that a slow queue stops this link before it
-//! exhausts the publish budget of the whole connection.
 
 use std::collections::VecDeque;
 
@@ -15,21 +12,12 @@ use warren_amqp10::{FrameWriter, Sections, Value, condition};
 use warren_catalog::Resource;
 use warren_clients::channel::{Channel, Confirm};
 
+use super::window::{Amount, Window};
 use super::{Encoder, Inbound, Received, Turn, decided};
 use crate::address::{Address, short};
 use crate::fault::Fault;
 use crate::session::Transport;
 use crate::{jms, transactions};
-
-/// The credit before the size of the link's messages is known.
-const FIRST_WINDOW: u32 = 128;
-/// The bounds of the credit and the unconfirmed messages together.
-const MIN_WINDOW: usize = 2;
-const MAX_WINDOW: usize = 16_384;
-/// The bytes that a link may have unconfirmed, however many links share the budget.
-const MIN_SHARE: usize = 256 << 10;
-/// The bytes that the publish budget counts per message in addition to its size.
-const OVERHEAD: usize = 128;
 
 /// The publishes that the channel has not confirmed.
 #[derive(Debug, Default)]
@@ -87,8 +75,9 @@ pub(crate) struct Publisher {
     last_to: Option<LastTo>,
     /// Messages that wait for an authorization backend or for the declaration of their queue. The credit bounds them.
     deferred: VecDeque<Received>,
-    /// The moving average of the message size in bytes; `None` before the first message.
-    average_size: Option<usize>,
+    /// The size of their payloads in bytes.
+    deferred_bytes: usize,
+    window: Window,
 }
 
 impl Publisher {
@@ -100,7 +89,8 @@ impl Publisher {
             kind,
             last_to: None,
             deferred: VecDeque::new(),
-            average_size: None,
+            deferred_bytes: 0,
+            window: Window::default(),
         }
     }
 
@@ -110,6 +100,7 @@ impl Publisher {
 
     /// Fails the transactions of the messages that will never be routed, because the link is closing.
     pub(super) fn discard_deferred(&mut self, turn: &mut Turn<'_>) {
+        self.deferred_bytes = 0;
         for Received { state, .. } in self.deferred.drain(..) {
             turn.shared.transactions.set_deferred(state.as_ref(), false);
             transactions::id_of(state.as_ref()).inspect(|id| turn.shared.transactions.fail(id, "a link was detached"));
@@ -130,10 +121,10 @@ impl Publisher {
         payload: Bytes,
     ) -> Result<(), Fault> {
         let Some(received) = self.inbound.on_transfer(transfer, payload)? else { return Ok(()) };
-        let size = received.payload.len();
-        self.average_size = Some(self.average_size.map_or(size, |average| (average * 7 + size) / 8));
+        self.window.on_message(received.payload.len());
         if channel.is_waiting() {
             turn.shared.transactions.set_deferred(received.state.as_ref(), true);
+            self.deferred_bytes += received.payload.len();
             self.deferred.push_back(received);
             return Ok(());
         }
@@ -147,30 +138,21 @@ impl Publisher {
             && let Some(received) = self.deferred.pop_front()
         {
             turn.shared.transactions.set_deferred(received.state.as_ref(), false);
+            self.deferred_bytes -= received.payload.len();
             self.publish(channel, turn, received)?;
         }
         self.confirms.trim();
-        let (credit, window) = (self.inbound.credit(), self.window(turn));
-        let available = window.saturating_sub((channel.unconfirmed() + self.deferred.len()) as u32);
-        // Credit is granted in large steps, which saves frames.
-        let is_low = available > credit && (available - credit > window / 4 || credit == 0 && available > window / 16);
-        if is_low || credit > window.saturating_mul(2) {
-            self.inbound.grant(turn, available);
-        }
+        let (credit, share) = (self.inbound.credit(), Amount::share(turn.ctx.settings(), turn.shared.publishers));
+        let unconfirmed = Amount {
+            messages: channel.unconfirmed() + self.deferred.len(),
+            bytes: channel.unconfirmed_bytes() + self.deferred_bytes,
+        };
+        let next = match turn.shared.has_alarm {
+            true => (credit > 0).then_some(0),
+            false => self.window.next_credit(credit, unconfirmed, share),
+        };
+        next.into_iter().for_each(|credit| self.inbound.grant(turn, credit));
         Ok(())
-    }
-
-    /// The maximum of the credit and the unconfirmed messages together.
-    #[inline]
-    fn window(&self, turn: &Turn<'_>) -> u32 {
-        if turn.shared.has_alarm {
-            return 0;
-        }
-        let Some(size) = self.average_size else { return FIRST_WINDOW };
-        // All links together use at most half of the budget.
-        let (settings, shares) = (turn.ctx.settings(), 2 + 2 * turn.shared.publishers);
-        let by_bytes = (settings.publish_budget / shares).max(MIN_SHARE) / (size + OVERHEAD);
-        by_bytes.min(settings.publish_budget_messages / shares).clamp(MIN_WINDOW, MAX_WINDOW) as u32
     }
 
     #[inline]
@@ -190,6 +172,7 @@ impl Publisher {
             }
             Ok(Routed::Undecided) => {
                 turn.shared.transactions.set_deferred(received.state.as_ref(), true);
+                self.deferred_bytes += received.payload.len();
                 self.deferred.push_front(received);
                 return Ok(());
             }

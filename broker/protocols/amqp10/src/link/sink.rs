@@ -1,6 +1,7 @@
 //! Passes the output of a channel to its link's role.
 
 use warren_amqp::ShortStr;
+use warren_catalog::Bind;
 use warren_clients::channel::{Confirm, Delivery, Reply, Sink};
 use warren_clients::context::Context;
 use warren_message::Message;
@@ -22,13 +23,14 @@ pub(crate) enum Completed {
     },
     /// This many messages were purged or deleted.
     Removed(u64),
+    Bindings(Vec<Bind>),
 }
 
 /// The [`Sink`] of a link.
 pub(crate) struct Encoder<'a> {
     shared: &'a mut Shared,
     transport: &'a mut Transport,
-    completed: &'a mut Option<Completed>,
+    pub(crate) completed: &'a mut Option<Completed>,
     pub(super) consumer: Option<&'a mut Consumer>,
     pub(super) confirms: Option<&'a mut Confirms>,
     /// Whether a publish has reached no queue.

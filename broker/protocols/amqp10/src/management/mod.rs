@@ -99,8 +99,8 @@ impl Management {
                     let response = response.clone();
                     self.respond(&response);
                 }
-                (Ok(request), Some(completed)) => {
-                    let response = Response::of(turn.ctx, request, completed, pending.creates);
+                (Ok(_), Some(completed)) => {
+                    let response = Response::of(turn.ctx, completed, pending.creates);
                     self.respond(&response);
                 }
                 (Ok(request), None) => {
@@ -173,13 +173,15 @@ fn start(
         Request::DeleteExchange(name) => channel.change_topology(ctx, sink, |it| it.delete_exchange(&name, false)),
         Request::Bind(bind) => channel.change_topology(ctx, sink, |it| it.bind(bind)),
         Request::Unbind(bind, hash) => channel.change_topology(ctx, sink, |operations| {
-            let found = response::bindings(operations.catalog, &bind)
-                .into_iter()
-                .find(|it| response::hash(&it.arguments) == hash);
+            let found = operations.bindings_like(&bind)?.into_iter().find(|it| response::hash(&it.arguments) == hash);
             // The permissions are checked even if there is no such binding.
             let change = operations.unbind(found.clone().unwrap_or(bind))?;
             Ok(change.filter(|_| found.is_some()))
         }),
-        Request::ListBindings(_) | Request::RenewToken(_) => channel.change_topology(ctx, sink, |_| Ok(None)),
+        Request::ListBindings(bind) => {
+            *sink.completed = Some(Completed::Bindings(ctx.operate(|it| it.bindings_like(&bind))?));
+            Ok(())
+        }
+        Request::RenewToken(_) => channel.change_topology(ctx, sink, |_| Ok(None)),
     }
 }

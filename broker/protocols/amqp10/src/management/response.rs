@@ -4,11 +4,10 @@ use bytes::{Bytes, BytesMut};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_amqp10::{Encode, Encoded, Value, encode, section};
 use warren_broker::arguments::to_wire;
-use warren_catalog::{Arguments, Bind, Destination, DestinationName, State};
+use warren_catalog::{Arguments, Bind, DestinationName};
 use warren_clients::context::Context;
 use warren_convert::amqp10::encode_table;
 
-use super::request::Request;
 use crate::link::Completed;
 
 #[derive(Clone, Debug)]
@@ -22,23 +21,18 @@ impl Response {
         Self { status, body: Encoded::new(&text.to_string()) }
     }
 
-    /// The response to a request that has succeeded.
-    pub(super) fn of(ctx: &Context, request: &Request, completed: Completed, has_created: bool) -> Self {
-        let (status, body) = match (request, completed) {
-            (_, Completed::Declared { name, messages, consumers }) => {
+    /// The response to an operation that has succeeded.
+    pub(super) fn of(ctx: &Context, completed: Completed, has_created: bool) -> Self {
+        let (status, body) = match completed {
+            Completed::Declared { name, messages, consumers } => {
                 (if has_created { 201 } else { 200 }, queue(ctx, &name, messages, consumers))
             }
-            (_, Completed::Removed(messages)) => (200, map(&[("message_count", &messages)])),
-            (Request::ListBindings(bind), _) => {
-                let found = bindings(&ctx.broker().catalog(), bind);
-                (
-                    200,
-                    Encoded::with(|out| {
-                        _ = encode::list(out, |out| found.iter().map(|it| binding(it).encode(out)).count())
-                    }),
-                )
+            Completed::Removed(messages) => (200, map(&[("message_count", &messages)])),
+            Completed::Bindings(found) => {
+                let items = |out: &mut BytesMut| found.iter().map(|it| binding(it).encode(out)).count();
+                (200, Encoded::with(|out| _ = encode::list(out, items)))
             }
-            (_, Completed::Done) => (204, Encoded::new(&Value::Null)),
+            Completed::Done => (204, Encoded::new(&Value::Null)),
         };
         Self { status, body }
     }
@@ -89,19 +83,6 @@ fn queue(ctx: &Context, name: &str, messages: u64, consumers: u32) -> Encoded {
         ("message_count", &messages),
         ("consumer_count", &consumers),
     ])
-}
-
-/// The bindings that differ from `like` at most in their arguments.
-pub(super) fn bindings(catalog: &State, like: &Bind) -> Vec<Bind> {
-    let destination = match &like.destination {
-        DestinationName::Exchange(name) => Some(Destination::Exchange(name.clone())),
-        DestinationName::Queue(name) => {
-            catalog.queue_named(&like.vhost, name).ok().map(|(id, _)| Destination::Queue(id))
-        }
-    };
-    let all = catalog.exchange(&like.vhost, &like.exchange).into_iter().flat_map(|exchange| &exchange.bindings);
-    let found = all.filter(|it| Some(&it.destination) == destination.as_ref() && it.routing_key == like.routing_key);
-    found.map(|it| Bind { arguments: it.arguments.clone(), ..like.clone() }).collect()
 }
 
 /// Identifies a binding's arguments in its path, alike on all nodes.

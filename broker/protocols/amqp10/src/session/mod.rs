@@ -10,6 +10,7 @@ use warren_amqp10::transport::{Begin, End, Error, Flow};
 use warren_amqp10::{Body, condition};
 use warren_clients::channel::{Channel, ClosingChannel};
 use warren_clients::context::Context;
+use warren_clients::report::SessionReport;
 
 use crate::connection::Shared;
 use crate::fault::{Fault, Scope};
@@ -49,6 +50,12 @@ impl Session {
 
     pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
         self.links.values().filter_map(Slot::as_open)
+    }
+
+    pub(crate) fn report(&self) -> SessionReport {
+        let mut links: Vec<_> = self.links().filter_map(Link::report).collect();
+        links.sort_by_key(|link| link.handle);
+        SessionReport { handle_max: self.handle_max, links, ..self.transport.report() }
     }
 
     /// Hands the channels over to a connection that closes.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Begin, Disposition, Flow, Role};
 use warren_amqp10::{FrameWriter, Outgoing};
+use warren_clients::report::SessionReport;
 
 /// The incoming window in frames. It is renewed when half is used, because link credit and the connection's publish
 /// budget limit the input.
@@ -48,6 +49,8 @@ pub(crate) struct Transport {
     incoming_window: u32,
     next_outgoing_id: u32,
     remote_incoming_window: u32,
+    /// Only reported to operators.
+    remote_outgoing_window: u32,
     next_delivery_id: u64,
     /// By ascending ID.
     unsettled: VecDeque<Unsettled>,
@@ -76,11 +79,26 @@ impl Transport {
             incoming_window: INCOMING_WINDOW,
             next_outgoing_id: 0,
             remote_incoming_window: begin.incoming_window,
+            remote_outgoing_window: begin.outgoing_window,
             next_delivery_id: 0,
             unsettled: VecDeque::new(),
             backlog: VecDeque::new(),
             backlog_bytes: 0,
             accepted: Vec::new(),
+        }
+    }
+
+    /// The session's report without its links.
+    pub(super) fn report(&self) -> SessionReport {
+        SessionReport {
+            channel_number: self.channel,
+            next_incoming_id: self.next_incoming_id,
+            incoming_window: self.incoming_window,
+            next_outgoing_id: self.next_outgoing_id,
+            remote_incoming_window: self.remote_incoming_window,
+            remote_outgoing_window: self.remote_outgoing_window,
+            unsettled: self.unsettled.len() as u64,
+            ..SessionReport::default()
         }
     }
 
@@ -98,6 +116,7 @@ impl Transport {
     pub(super) fn on_flow(&mut self, out: &mut FrameWriter, flow: &Flow) {
         let in_flight = self.next_outgoing_id.wrapping_sub(flow.next_incoming_id.unwrap_or(0));
         self.remote_incoming_window = flow.incoming_window.saturating_sub(in_flight);
+        self.remote_outgoing_window = flow.outgoing_window;
         self.send_backlog(out);
     }
 

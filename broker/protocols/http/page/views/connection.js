@@ -1,4 +1,4 @@
-// One connection, with its channels or with its stream publishers and consumers.
+// One connection, with its channels, its AMQP 1.0 links, or its stream publishers and consumers.
 
 import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
@@ -31,6 +31,19 @@ const CONSUMERS = [
   { name: 'Credit', number: true, show: (row) => number(row.credits) },
 ];
 
+/** @type {typeof COLUMNS} */
+const LINKS = [
+  { name: 'Name', small: true, show: (row) => row.link_name },
+  { name: 'Session', number: true, show: (row) => row.session },
+  { name: 'Client role', show: (row) => ('source_address' in row ? 'receiver' : 'sender') },
+  { name: 'Address', small: true, show: (row) => row.source_address ?? row.target_address ?? '–' },
+  { name: 'Deliveries', number: true, show: (row) => number(row.delivery_count) },
+  { name: 'Credit', number: true, show: (row) => number(row.credit) },
+];
+
+const linksOf = (/** @type {any} */ session) =>
+  [...session.incoming_links, ...session.outgoing_links].map((link) => ({ ...link, session: session.channel_number }));
+
 /**
  * @param {string} title
  * @param {typeof COLUMNS} columns
@@ -51,12 +64,14 @@ export default function connection(name) {
     title: name,
     load: async () => {
       const [one, channels] = await Promise.all([get(where), get(`${where}/channels`)]);
+      if (one.protocol.endsWith('AMQP 1-0'))
+        return { one, channels, links: (await get(`${where}/sessions`)).flatMap(linksOf) };
       if (one.protocol !== 'stream') return { one, channels };
       const parts = path`stream/connections/${one.vhost}/${name}`;
       const [publishers, consumers] = await Promise.all([get(`${parts}/publishers`), get(`${parts}/consumers`)]);
       return { one, publishers, consumers };
     },
-    show: (/** @type {any} */ { one, channels, publishers, consumers }) => {
+    show: (/** @type {any} */ { one, channels, links, publishers, consumers }) => {
       const about = one.client_properties ?? {};
       const close = () =>
         dialog.ask({
@@ -101,6 +116,7 @@ export default function connection(name) {
             ['Platform', about.platform ?? '–'],
           ),
         ),
+        links && section('Links', LINKS, links),
         channels &&
           section(
             'Channels',

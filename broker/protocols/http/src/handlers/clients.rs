@@ -21,6 +21,7 @@ use warren_replication::types::QueueId;
 use crate::auth::User;
 use crate::error::{ApiError, refusal};
 use crate::handlers::queues::reports;
+use crate::handlers::sessions;
 use crate::handlers::stats::counted;
 use crate::handlers::stream_clients::{consumer_rows, publisher_rows};
 use crate::listing::{Listing, Part};
@@ -39,16 +40,18 @@ pub(crate) enum Kind {
     Connections,
     Channels,
     Consumers,
+    Sessions,
     StreamConnections,
     StreamPublishers,
     StreamConsumers,
 }
 
 /// The names of the kinds in requests to other nodes.
-const KINDS: [(Kind, &str); 6] = [
+const KINDS: [(Kind, &str); 7] = [
     (Kind::Connections, "connections"),
     (Kind::Channels, "channels"),
     (Kind::Consumers, "consumers"),
+    (Kind::Sessions, "sessions"),
     (Kind::StreamConnections, "stream-connections"),
     (Kind::StreamPublishers, "stream-publishers"),
     (Kind::StreamConsumers, "stream-consumers"),
@@ -84,6 +87,7 @@ impl Selection {
         let usual = match kind {
             Kind::Consumers => "channel_details.name",
             Kind::StreamPublishers | Kind::StreamConsumers => "connection_details.name",
+            Kind::Sessions => "channel_number",
             _ => "name",
         };
         list.sort.get_or_insert_with(|| usual.to_owned());
@@ -156,6 +160,11 @@ async fn run_here(api: &Api, user: &User, wanted: &Selection) -> Part {
             return wanted.list.part(reports.iter().flat_map(|it| publisher_rows(api, it)).collect());
         }
         Kind::StreamConsumers => return wanted.list.part(consumer_rows(api, &reports).await),
+        Kind::Sessions => {
+            return wanted
+                .list
+                .part(reports.iter().flat_map(|it| it.sessions.iter().flatten()).map(sessions::row).collect());
+        }
         Kind::StreamConnections => reports.retain(|report| report.streams.is_some()),
         Kind::Connections | Kind::Channels | Kind::Consumers => {}
     }
@@ -404,7 +413,7 @@ pub(crate) async fn consumers_of_vhost(
 }
 
 /// The connection with this name, if the user may see it.
-async fn named(api: &Api, user: &User, name: String) -> Result<Value, ApiError> {
+pub(super) async fn named(api: &Api, user: &User, name: String) -> Result<Value, ApiError> {
     let missing = ApiError::missing(format!("no connection '{name}'"));
     all(api, user, Kind::Connections, Of::Connection(name)).await.pop().ok_or(missing)
 }

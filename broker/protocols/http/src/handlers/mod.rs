@@ -30,6 +30,7 @@ pub(crate) mod policy_file;
 pub(crate) mod queues;
 pub(crate) mod redrive;
 pub(crate) mod scheduled;
+pub(crate) mod sessions;
 pub(crate) mod sites;
 pub(crate) mod spans;
 pub(crate) mod standby;

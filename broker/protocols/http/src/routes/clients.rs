@@ -2,7 +2,7 @@
 
 use crate::auth::access::{ADMINISTRATOR, MANAGE, MONITORING, OBSERVE, PEER};
 use crate::handlers::clients::Kind;
-use crate::handlers::{clients, messages, stream_clients as stream, traces};
+use crate::handlers::{clients, messages, sessions, stream_clients as stream, traces};
 use crate::listing::{LIST, PAGES};
 use crate::routes::operations::Operations;
 
@@ -71,6 +71,13 @@ pub(super) fn add(operations: Operations) -> Operations {
         .delete("/api/connections/{name}", MANAGE, "Closes a connection", clients::close_connection)
         .query(&[clients::REASON])
         .get("/api/connections/{name}/channels", OBSERVE, "A connection's channels", clients::channels_of_connection)
+        .query(&[LIST])
+        .get(
+            "/api/connections/{name}/sessions",
+            OBSERVE,
+            "The sessions and links of an AMQP 1.0 connection",
+            sessions::of_connection,
+        )
         .query(&[LIST])
         .get("/api/channels", OBSERVE, "Lists channels", clients::channels)
         .query(&[PAGES])
