@@ -11,6 +11,7 @@ use tracing::info;
 use warren_broker::counters::ExchangeStats;
 use warren_broker::direct::Direct;
 use warren_broker::events::Events;
+use warren_broker::mqtt::Subscribers;
 use warren_broker::peer::{LinkEvents, LinkHandle};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
@@ -18,6 +19,7 @@ use warren_broker::sites;
 use warren_catalog::{Change, State, standby};
 use warren_membership::{Membership, Observer};
 use warren_peer::direct::DirectMessage;
+use warren_peer::subscribers::Notice;
 use warren_queue::Rules;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
@@ -185,13 +187,19 @@ pub(super) struct PeerEvents {
     shards: Shards,
     membership: Membership,
     direct: Arc<Direct>,
+    subscribers: Arc<Subscribers>,
     /// The processes that this node is connected to.
     linked: Mutex<BTreeSet<Process>>,
 }
 
 impl PeerEvents {
-    pub(super) fn new(shards: Shards, membership: Membership, direct: Arc<Direct>) -> Self {
-        Self { shards, membership, direct, linked: Mutex::default() }
+    pub(super) fn new(
+        shards: Shards,
+        membership: Membership,
+        direct: Arc<Direct>,
+        subscribers: Arc<Subscribers>,
+    ) -> Self {
+        Self { shards, membership, direct, subscribers, linked: Mutex::default() }
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -213,7 +221,8 @@ impl LinkEvents for PeerEvents {
         });
         info!(node = self.name(process.node), "connected to peer");
         self.direct.up(process.node, link.clone());
-        self.shards.up(process, link);
+        self.shards.up(process, link.clone());
+        self.subscribers.up(process.node, link);
     }
 
     fn down(&self, process: Process) {
@@ -224,6 +233,7 @@ impl LinkEvents for PeerEvents {
         self.direct.down(process.node);
         self.shards.down(process);
         self.membership.suspect(process);
+        self.subscribers.down(process.node);
     }
 
     fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, room: OwnedSemaphorePermit) {
@@ -232,5 +242,9 @@ impl LinkEvents for PeerEvents {
 
     fn direct(&self, from: Process, messages: Vec<DirectMessage>) {
         self.direct.messages(from.node, messages);
+    }
+
+    fn notices(&self, from: Process, notices: Vec<Notice>) {
+        self.subscribers.receive(from.node, notices);
     }
 }

@@ -285,7 +285,12 @@ async fn serve(
     let link_config = LinkConfig { trust: trust.clone(), ..LinkConfig::new(membership.process(), cluster) };
     let links = Links::new(
         link_config,
-        Arc::new(PeerEvents::new(shards.clone(), membership.clone(), Arc::clone(&node.direct))),
+        Arc::new(PeerEvents::new(
+            shards.clone(),
+            membership.clone(),
+            Arc::clone(&node.direct),
+            Arc::clone(node.routes.subscribers()),
+        )),
     );
     let peer_server = tokio::spawn(links.clone().serve(peer, api.for_nodes()));
     links.dial(membership.peers());

@@ -29,16 +29,6 @@ pub enum Say {
     Absent(u64),
 }
 
-/// The approximate size of a message on the wire, in bytes.
-#[must_use]
-pub fn weight(message: &DirectMessage) -> usize {
-    const MESSAGE: usize = 48;
-    match &message.say {
-        Say::Reply(message) => MESSAGE + message.weight(),
-        _ => MESSAGE,
-    }
-}
-
 /// Converts a message to its wire form.
 #[must_use]
 pub fn encode(message: DirectMessage) -> wire::Direct {
@@ -70,6 +60,7 @@ pub fn decode(message: wire::Direct) -> Result<DirectMessage, MessageError> {
         Kind::Ask(request) => Say::Ask(request),
         Kind::Present(request) => Say::Present(request),
         Kind::Absent(request) => Say::Absent(request),
+        Kind::Notice(_) => return Err(MessageError("a notice has no address")),
     };
     Ok(DirectMessage { secret: u128::from_be_bytes(secret), say })
 }

@@ -17,5 +17,6 @@ pub mod direct;
 pub mod messages;
 mod reading;
 mod recent;
+pub mod subscribers;
 mod table;
 pub mod turns;

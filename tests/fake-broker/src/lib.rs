@@ -1,4 +1,4 @@
-//! An in-memory broker for the unit tests of the client layer and the protocols. It has the real catalog and minimal
+//! An in-memory broker for the unit tests of the client layer and the protocols. It has the real catalog and routing, minimal
 //! queues, the virtual host `/`, and the users `guest` and `poor`, whose passwords equal their names. Only `guest` has
 //! permissions.
 
@@ -7,7 +7,7 @@
 mod streams;
 mod tokens;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +16,12 @@ use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use warren_amqp::Properties;
 use warren_broker::counters::ExchangeStats;
 use warren_broker::direct::Direct;
 use warren_broker::passwords::Passwords;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
-use warren_broker::vhosts::Metadata;
-use warren_catalog::{Addresses, Command, Destination, ExchangeKind, Outcome, Permissions, State};
+use warren_broker::routing::Routes;
+use warren_catalog::{Addresses, Command, Outcome, Permissions, State};
 use warren_membership::Usage;
 use warren_message::Message;
 use warren_oauth::Tokens;
@@ -40,7 +39,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// A broker in memory.
 pub struct FakeBroker {
     state: Arc<RwLock<State>>,
-    generation: Arc<Mutex<u64>>,
+    routes: Arc<Routes>,
     queues: Mutex<Queues>,
     alarm: watch::Sender<Option<Arc<str>>>,
     direct: Direct,
@@ -78,7 +77,7 @@ impl FakeBroker {
     pub fn new() -> Arc<Self> {
         let broker = Arc::new(Self {
             state: Arc::default(),
-            generation: Arc::default(),
+            routes: Arc::default(),
             queues: Mutex::default(),
             alarm: watch::Sender::new(None),
             direct: Direct::new(PROCESS.node),
@@ -116,8 +115,8 @@ impl FakeBroker {
     /// Applies a command to the catalog.
     pub fn apply(&self, command: &Command) -> Result<Outcome, ProposalError> {
         let mut state = self.state.write();
-        let (result, _) = state.apply(command);
-        *self.generation.lock() += 1;
+        let (result, changes) = state.apply(command);
+        self.routes.applied(&state, &changes);
         let mut queues = self.queues.lock();
         let gone: Vec<QueueId> = queues.queues.keys().copied().filter(|id| state.queue(*id).is_none()).collect();
         for id in gone {
@@ -407,7 +406,7 @@ impl Broker for FakeBroker {
     }
 
     fn routing(&self) -> Arc<dyn Routing> {
-        Arc::new(FakeRouting { generation: Arc::clone(&self.generation), state: Arc::clone(&self.state) })
+        Arc::clone(&self.routes) as _
     }
 
     fn exchange_stats(&self) -> Arc<ExchangeStats> {
@@ -436,46 +435,5 @@ impl Broker for FakeBroker {
 
     fn blocked(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.alarm.subscribe()
-    }
-}
-
-/// Direct and fanout exchanges are enough for these tests.
-struct FakeRouting {
-    generation: Arc<Mutex<u64>>,
-    state: Arc<RwLock<State>>,
-}
-
-impl Routing for FakeRouting {
-    fn generation(&self) -> u64 {
-        *self.generation.lock()
-    }
-
-    fn is_traced(&self, vhost: &str) -> bool {
-        Metadata::of(&self.state.read(), vhost).tracing
-    }
-
-    fn reads_properties(&self, _: &str, _: &str) -> bool {
-        false
-    }
-
-    fn route(&self, vhost: &str, exchange: &str, keys: &[&str], _: Option<&Properties>) -> Option<Vec<QueueId>> {
-        let state = self.state.read();
-        if exchange.is_empty() {
-            let found = keys.iter().filter_map(|key| Some(state.queue_named(vhost, key).ok()?.0));
-            return Some(found.collect::<BTreeSet<_>>().into_iter().collect());
-        }
-        let exchange = state.exchange(vhost, exchange).ok()?;
-        let mut queues: Vec<QueueId> = exchange
-            .bindings
-            .iter()
-            .filter(|binding| exchange.kind == ExchangeKind::Fanout || keys.contains(&&*binding.routing_key))
-            .filter_map(|binding| match &binding.destination {
-                Destination::Queue(id) => Some(*id),
-                Destination::Exchange(_) => None,
-            })
-            .collect();
-        queues.sort_unstable();
-        queues.dedup();
-        Some(queues)
     }
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 use warren_amqp::Properties;
 use warren_catalog::{Bind, Command, DestinationName, history};
-use warren_convert::amqp091;
+use warren_convert::{amqp091, mqtt};
 use warren_message::Message;
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Offset, QueueId};
 
 use crate::local_channel::{Gone, LocalChannel};
-use crate::ports::{Broker, Proposal, ProposalError};
+use crate::mqtt::Outbox;
+use crate::ports::{Addressed, Broker, Proposal, ProposalError};
 
 /// The most messages that are replayed at a time. The stream's delivery window limits their bytes.
 const BATCH: u32 = 256;
@@ -75,7 +76,9 @@ impl Replay {
             let messages = answer(channel.read(self.stream, ReadFrom::Offset(Offset(next)), BATCH)).await?;
             next = messages.last().map_or(end, |(offset, _)| offset.0 + 1);
             let messages = messages.into_iter().filter(|(offset, _)| offset.0 < end);
-            let publishes: Vec<_> = messages.map(|(_, message)| (self.targets(&message), message)).collect();
+            let mut outbox = Outbox::default();
+            let publishes: Vec<_> = messages.map(|(_, message)| (self.route(&message, &mut outbox), message)).collect();
+            self.broker.routing().subscribers().publish_now(outbox);
             // A full queue refuses replayed messages like any others.
             channel.publish_each(publishes).await;
             if next >= end {
@@ -86,7 +89,8 @@ impl Replay {
         }
     }
 
-    fn targets(&self, message: &Message) -> Vec<QueueId> {
+    /// The target queues of a message. It is added to the outbox if it has direct subscribers.
+    fn route(&self, message: &Message, outbox: &mut Outbox) -> Vec<QueueId> {
         let (exchange, key) = match &self.bind.destination {
             DestinationName::Queue(queue) => ("", queue.as_str()),
             DestinationName::Exchange(exchange) => {
@@ -94,9 +98,11 @@ impl Replay {
             }
         };
         let properties = Properties::parse(&amqp091::converted(message.clone()).properties).ok();
-        let routes = self.broker.routing().route(&self.bind.vhost, exchange, &[key], properties.as_ref());
+        let addressed = Addressed { keys: &[key], topic: mqtt::topic_of(message), properties: properties.as_ref() };
+        let route = self.broker.routing().route_message(&self.bind.vhost, exchange, addressed).unwrap_or_default();
+        outbox.push(route.audience, message);
         // Exchanges can be bound in a cycle.
-        routes.into_iter().flatten().filter(|target| *target != self.stream).collect()
+        route.queues.into_iter().filter(|target| *target != self.stream).collect()
     }
 }
 

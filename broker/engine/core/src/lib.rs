@@ -15,7 +15,7 @@
 //! - `routing`: from an exchange to queues; `delivery.rs`: a stored message as readers see it;
 //!   `arguments.rs`: conversion of field tables
 //! - `shard`: the queues' threads and their disk; `peer`: links to the other nodes; `direct.rs`:
-//!   direct reply-to
+//!   direct reply-to; `mqtt`: MQTT subscriptions, with and without a queue
 //! - `transfer`: dead letters, and other messages that move from queue to queue; `redrive.rs`: dead
 //!   letters that go back; `first_death.rs`: where they go back to
 //! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host;
@@ -43,6 +43,7 @@ pub mod hashes;
 pub mod history;
 pub mod identity;
 pub mod local_channel;
+pub mod mqtt;
 pub mod operations;
 pub mod owned;
 pub mod passwords;

@@ -19,6 +19,7 @@ use warren_shard::step::{Local, ToChannel};
 use crate::counters::ExchangeStats;
 use crate::direct::Direct;
 use crate::events;
+use crate::mqtt::{Audience, Subscribers};
 use crate::passwords::Passwords;
 
 /// Events for the channels of one connection, in order; one item per turn of a shard. The queue has
@@ -127,14 +128,40 @@ pub trait Routing: Send + Sync {
     /// Whether this exchange routes by more than routing keys. If so, every message must be routed individually.
     fn reads_properties(&self, vhost: &str, exchange: &str) -> bool;
 
-    /// The queues that a message with these routing keys reaches, sorted and without duplicates;
-    /// `None` if the exchange does not exist. The keys are the message's own and those in its `CC`
-    /// and `BCC` headers.
+    /// The destinations of a message; `None` if the exchange does not exist.
+    fn route_message(&self, vhost: &str, exchange: &str, message: Addressed<'_>) -> Option<Route>;
+
+    /// Like [`Routing::route_message`], for a caller that is only interested in queues.
     fn route(
         &self,
         vhost: &str,
         exchange: &str,
-        routing_keys: &[&str],
+        keys: &[&str],
         properties: Option<&Properties>,
-    ) -> Option<Vec<QueueId>>;
+    ) -> Option<Vec<QueueId>> {
+        Some(self.route_message(vhost, exchange, Addressed { keys, topic: None, properties })?.queues)
+    }
+
+    /// The direct MQTT subscribers.
+    fn subscribers(&self) -> &Arc<Subscribers>;
+}
+
+/// The parts of a message by which it is routed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Addressed<'a> {
+    /// The message's routing key, followed by those in its `CC` and `BCC` headers.
+    pub keys: &'a [&'a str],
+    /// The original topic of an MQTT message. Without it, MQTT subscriptions match the translation of the first key.
+    pub topic: Option<&'a str>,
+    /// Needed if [`Routing::reads_properties`] is true.
+    pub properties: Option<&'a Properties>,
+}
+
+/// The destinations of a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Route {
+    /// The queues, sorted and without duplicates.
+    pub queues: Vec<QueueId>,
+    /// The direct MQTT subscribers; see [`crate::mqtt::Outbox`].
+    pub audience: Audience,
 }

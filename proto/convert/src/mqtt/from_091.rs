@@ -1,11 +1,12 @@
 //! Converts an AMQP 0-9-1 message to MQTT.
 
 use bytes::Bytes;
-use warren_amqp::{FieldTable, Properties};
+use warren_amqp::{FieldTable, Properties, Sequence};
 use warren_message::Message;
 use warren_mqtt::{Property, topic};
 
 use super::{CORRELATION, Publication, RESPONSE_TOPIC};
+use crate::amqp091::origin;
 use crate::headers::as_bytes;
 
 /// The encoded [`Publication`] for a bare 0-9-1 message. `None` if its routing key is not a valid topic.
@@ -48,6 +49,8 @@ fn properties(parsed: &Properties) -> Vec<u8> {
                 topic.iter().for_each(|topic| Property::ResponseTopic(topic).encode(&mut out));
                 has_response_topic = true;
             }
+            // A queue would have removed these, but direct subscribers have none.
+            origin::HEADER | Sequence::HEADER => {}
             _ => text(&value).into_iter().for_each(|value| Property::User(name, value).encode(&mut out)),
         }
     }

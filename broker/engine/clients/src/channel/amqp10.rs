@@ -8,13 +8,11 @@ use warren_convert::amqp10;
 use warren_message::Annotation;
 use warren_shard::step::Local;
 
-use super::publish::Routed;
+use super::publish::{NO_PROPERTIES, Routed};
 use super::{Channel, Publish, SharedTransaction, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
 
-/// Encoded 0-9-1 properties without any field.
-const NO_PROPERTIES: &[u8] = &[0, 0];
 /// The bytes that the envelopes of several messages share in one allocation.
 const ENVELOPES: usize = 2048;
 
@@ -93,7 +91,7 @@ impl Channel {
             false => Bytes::from_static(NO_PROPERTIES),
         };
         let mut routed =
-            self.route(ctx, Publish { exchange, routing_key, properties, body: message.clone(), mandatory })?;
+            self.route(ctx, Publish { exchange, routing_key, properties, body: message.clone(), mandatory }, None)?;
         if !keeps_view {
             routed.message.properties = Bytes::new();
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_amqp::ShortStr;
 use warren_broker::direct::Address;
+use warren_broker::mqtt::Audience;
 use warren_broker::operations::{Destinations, OperationError, Publishing};
 use warren_broker::routing::copies;
 use warren_convert::amqp091::schedule;
@@ -17,6 +18,8 @@ use crate::error::ChannelError;
 
 /// The bytes that each publish costs its connection's budget in addition to its own size.
 const OVERHEAD: usize = 128;
+/// Encoded 0-9-1 properties without any field.
+pub(super) const NO_PROPERTIES: &[u8] = &[0, 0];
 
 /// A message that a client publishes.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +40,8 @@ pub struct Publish {
 #[derive(Debug)]
 pub(super) struct Routed {
     pub(super) queues: Arc<[QueueId]>,
+    /// The direct MQTT subscribers.
+    pub(super) audience: Audience,
     /// The requesters, if the message is a direct reply.
     replies: Vec<Address>,
     pub(super) message: Message,
@@ -46,7 +51,13 @@ pub(super) struct Routed {
 impl Routed {
     /// Whether the message will be returned to its publisher.
     pub(super) fn is_returned(&self) -> bool {
-        self.mandatory && self.queues.is_empty() && self.replies.is_empty()
+        self.mandatory && !self.is_routed()
+    }
+
+    /// Whether the message has any destination.
+    #[inline]
+    pub(super) fn is_routed(&self) -> bool {
+        !(self.queues.is_empty() && self.audience.is_empty() && self.replies.is_empty())
     }
 }
 
@@ -73,7 +84,7 @@ impl Channel {
     /// # Errors
     /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it.
     pub fn publish(&mut self, ctx: &mut Context, sink: &mut impl Sink, publish: Publish) -> Result<(), ChannelError> {
-        let routed = self.route(ctx, publish)?;
+        let routed = self.route(ctx, publish, None)?;
         self.submit(ctx, sink, routed)
     }
 
@@ -91,13 +102,20 @@ impl Channel {
         Ok(())
     }
 
+    /// Authorizes and routes a message. `topic` is set for an MQTT message.
     #[inline]
-    pub(super) fn route(&mut self, ctx: &mut Context, publish: Publish) -> Result<Routed, OperationError> {
+    pub(super) fn route(
+        &mut self,
+        ctx: &mut Context,
+        publish: Publish,
+        topic: Option<&str>,
+    ) -> Result<Routed, OperationError> {
         let Publish { exchange, routing_key, properties, body, mandatory } = publish;
         OperationError::check_size("message", body.len() as u64, ctx.settings().max_message_size)?;
         let publishing = Publishing {
             exchange: &exchange,
             routing_key: &routing_key,
+            topic,
             properties,
             reply_to: self.requester.as_ref().map(|requester| requester.address),
             from_site: self.session.kind == SessionKind::SiteLink,
@@ -112,16 +130,16 @@ impl Channel {
                 counters.to_confirm += u64::from(is_confirmed);
             });
         }
-        let Destinations { queues, replies, properties } = destinations?;
+        let Destinations { queues, audience, replies, properties } = destinations?;
         let message = Message::bare(exchange.into_bytes(), routing_key.into_bytes(), properties, body);
-        Ok(Routed { queues, replies, message, mandatory })
+        Ok(Routed { queues, audience, replies, message, mandatory })
     }
 
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.
     #[inline]
     pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
-        let Routed { queues, replies, message, mandatory } = routed;
-        let reached = (queues.len() + replies.len()) as u64;
+        let Routed { queues, audience, replies, message, mandatory } = routed;
+        let reached = (queues.len() + replies.len()) as u64 + u64::from(!audience.is_empty());
         self.count(ctx, |counters| {
             counters.routed += reached;
             counters.dropped += u64::from(reached == 0 && !mandatory);
@@ -134,6 +152,7 @@ impl Channel {
         }
         let reply = || Message { properties: copies::shown_unqueued(&message.properties), ..message.clone() };
         ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
+        ctx.outbox.push(audience, &message);
         let weight = message.weight() + OVERHEAD;
         let sequence = ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.publish(&queues, weight));
         self.schedule_confirms(ctx);

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use warren_broker::direct::{Inbox, Reply as DirectReply};
+use warren_broker::mqtt::Pause;
 
 use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents};
@@ -66,7 +67,7 @@ pub enum Event {
     Proposal(ProposalResult),
     /// Pass the reply to its channel's [`Channel::on_direct_reply`].
     DirectReply(DirectReply),
-    /// An alarm was raised or cleared. Send the [`Connection::take_alarm_notice`], and process buffered input.
+    /// An alarm was raised or cleared, or reading may resume. Send the [`Connection::take_alarm_notice`], and process buffered input.
     Alarm,
     /// Call [`Connection::probe`], and process buffered input.
     Probe,
@@ -162,6 +163,7 @@ impl Connection {
                 }
                 reply = next_reply(&mut context.inbox), if has_room && context.inbox.is_some() => Event::DirectReply(reply),
                 Ok(()) = alarm.changed() => Event::Alarm,
+                () = end_of(&mut context.pause), if context.pause.is_some() => Event::Alarm,
                 () = sleep_until(probe) => Event::Probe,
                 _ = ticks.tick() => Event::Tick,
                 () = sleep_until(context.next_timeout_check) => {
@@ -215,6 +217,7 @@ impl Connection {
     pub fn may_read(&self) -> bool {
         let (unconfirmed, settings) = (self.context.unconfirmed, self.context.settings());
         !self.is_paused()
+            && self.context.pause.is_none()
             && unconfirmed.bytes < settings.publish_budget
             && unconfirmed.messages < settings.publish_budget_messages
             && self.has_room(self.pending)
@@ -326,5 +329,13 @@ async fn next_reply(inbox: &mut Option<Inbox>) -> DirectReply {
     match inbox {
         Some(inbox) => inbox.next().await,
         None => std::future::pending().await,
+    }
+}
+
+/// Waits until the pause is over, if there is one.
+async fn end_of(pause: &mut Option<Pause>) {
+    if let Some(waiting) = pause {
+        waiting.await;
+        *pause = None;
     }
 }

@@ -84,7 +84,9 @@ impl Context {
 
     fn publish_copy(&mut self, copy: &Message) {
         let Some(firehose) = &mut self.firehose else { return };
-        let queues: Arc<[QueueId]> = self.routes.of_copy(&self.access.vhost, copy).into();
+        let route = self.routes.of_copy(&self.access.vhost, copy);
+        self.outbox.push(route.audience, copy);
+        let queues: Arc<[QueueId]> = route.queues.into();
         if queues.is_empty() {
             return;
         }

@@ -17,6 +17,7 @@ use warren_broker::batch::Batch;
 use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::direct::{Address, Inbox};
 use warren_broker::history;
+use warren_broker::mqtt::{Outbox, Pause};
 use warren_broker::operations::{Access, OperationError, Operations, Routes};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, Outcome, Owner};
@@ -65,6 +66,10 @@ pub struct Context {
     pub(crate) replies: Vec<(Address, Message)>,
     /// The direct replies for this connection's requesters. Created for the first requester.
     pub(crate) inbox: Option<Inbox>,
+    /// The messages for direct MQTT subscribers since the last flush.
+    pub(crate) outbox: Outbox,
+    /// Set while direct subscribers lag behind this connection's publishes. Nothing is read meanwhile.
+    pub(crate) pause: Option<Pause>,
     pub(crate) proposals: JoinSet<ProposalResult>,
     last_proposal: u64,
     pub(crate) unconfirmed: Unconfirmed,
@@ -125,6 +130,8 @@ impl Context {
             routes: Routes::new(broker.routing(), broker.exchange_stats()),
             replies: Vec::new(),
             inbox: None,
+            outbox: Outbox::default(),
+            pause: None,
             proposals: JoinSet::new(),
             last_proposal: 0,
             unconfirmed: Unconfirmed::default(),
@@ -223,7 +230,7 @@ impl Context {
         self.confirming.pop()
     }
 
-    /// Publishes the counters, and sends the collected requests to the queues and the direct replies to their nodes.
+    /// Publishes the counters, and sends the collected requests to the queues and the other messages to their recipients.
     pub(crate) fn flush(&mut self) {
         self.protocol_counters.take(&mut self.counters);
         self.routes.flush_counters();
@@ -232,6 +239,9 @@ impl Context {
         }
         if !self.replies.is_empty() {
             self.clients.broker.direct().send(std::mem::take(&mut self.replies));
+        }
+        if !self.outbox.is_empty() {
+            self.pause = self.routes.subscribers().publish(std::mem::take(&mut self.outbox)).or(self.pause.take());
         }
     }
 

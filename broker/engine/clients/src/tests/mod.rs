@@ -2,6 +2,7 @@
 
 mod channel;
 mod connection;
+mod mqtt;
 mod request;
 mod streams;
 mod topics;

@@ -25,7 +25,8 @@ use warren_catalog::State;
 use warren_message::Message;
 
 use crate::local_channel::LocalChannel;
-use crate::ports::Broker;
+use crate::mqtt::Outbox;
+use crate::ports::{Addressed, Broker};
 
 pub use catalog::Changing;
 pub use terms::terms;
@@ -164,12 +165,17 @@ pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
     let mut channel = LocalChannel::open(Arc::clone(&broker));
     let mut messages = Vec::new();
     while queue.waiting.recv_many(&mut messages, MAX_BATCH).await > 0 {
+        let mut outbox = Outbox::default();
         let routed = messages.drain(..).filter_map(|message: Message| {
             let text = |octets: &Bytes| String::from_utf8_lossy(octets).into_owned();
             let (exchange, key) = (text(&message.exchange), text(&message.routing_key));
-            Some((routing.route(VHOST, &exchange, &[&key], None)?, message))
+            let route = routing.route_message(VHOST, &exchange, Addressed { keys: &[&key], ..Addressed::default() })?;
+            outbox.push(route.audience, &message);
+            Some((route.queues, message))
         });
-        if timeout(CONFIRM_TIMEOUT, channel.publish_all(routed.collect())).await.is_err() {
+        let routed = routed.collect();
+        routing.subscribers().publish_now(outbox);
+        if timeout(CONFIRM_TIMEOUT, channel.publish_all(routed)).await.is_err() {
             warn!("a queue bound to {EVENTS} or {LOG} is not responding: it may miss recent events");
             channel = LocalChannel::open(Arc::clone(&broker));
         }

@@ -6,9 +6,11 @@
 //! - `publish.rs`: where messages go; `routes.rs`: the cache of routes; `orders.rs`: publishes that
 //!   change delayed messages
 //! - `consume.rs`: what consumers may ask for; `selectors.rs`: the selectors of consumers and queues
+//! - `mqtt.rs`: the permissions of MQTT topics and filters
 
 mod access;
 mod consume;
+mod mqtt;
 mod orders;
 mod publish;
 mod routes;

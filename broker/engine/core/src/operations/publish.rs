@@ -13,7 +13,8 @@ use warren_replication::types::QueueId;
 
 use super::{Access, OperationError, Routes, orders};
 use crate::direct::{self, Address};
-use crate::ports::CatalogAccess;
+use crate::mqtt::Audience;
+use crate::ports::{Addressed, CatalogAccess};
 use crate::routing::copies;
 use crate::{first_death, sites};
 
@@ -24,6 +25,8 @@ pub struct Publishing<'a> {
     pub exchange: &'a ShortStr,
     /// The message's routing key.
     pub routing_key: &'a ShortStr,
+    /// The original topic of an MQTT message.
+    pub topic: Option<&'a str>,
     /// As AMQP encodes them.
     pub properties: Bytes,
     /// Where direct replies to this channel go, if it consumes them.
@@ -37,6 +40,8 @@ pub struct Publishing<'a> {
 pub struct Destinations {
     /// The target queues.
     pub queues: Arc<[QueueId]>,
+    /// The direct MQTT subscribers.
+    pub audience: Audience,
     /// The requesters, if the message is a direct reply.
     pub replies: Vec<Address>,
     /// The properties to store with the message.
@@ -81,9 +86,9 @@ impl Publisher {
         access: &Access,
         publishing: Publishing<'_>,
     ) -> Result<Destinations, OperationError> {
-        let Publishing { exchange, routing_key, properties, reply_to, from_site } = publishing;
+        let Publishing { exchange, routing_key, topic, properties, reply_to, from_site } = publishing;
         let parsed = || Properties::parse(&properties).ok();
-        let queues = routes.find(cluster, access, exchange, routing_key, parsed)?;
+        let (queues, audience) = routes.find(cluster, access, exchange, (routing_key, topic), parsed)?;
         if properties != self.checked || routes.renewals() != self.renewals {
             let mut asks = check(&properties, access, || access.may_impersonate(&cluster.catalog()))?;
             // Both kinds of header name a queue. A link's messages were written by others, so its own
@@ -109,9 +114,9 @@ impl Publisher {
         if exchange.is_empty() {
             replies.extend(Address::parse(routing_key.as_bytes()));
         }
-        let mut destinations = Destinations { queues, replies, properties };
+        let mut destinations = Destinations { queues, audience, replies, properties };
         if self.asks.reply || self.asks.copies || self.asks.notice || self.asks.deaths {
-            let publishing = (exchange, routing_key, reply_to, from_site);
+            let publishing = (exchange, routing_key, topic, reply_to, from_site);
             self.arrange(routes, cluster, access, publishing, &mut destinations)?;
         }
         if from_site {
@@ -126,7 +131,13 @@ impl Publisher {
         routes: &Routes,
         cluster: &dyn CatalogAccess,
         access: &Access,
-        (exchange, routing_key, reply_to, from_site): (&ShortStr, &ShortStr, Option<Address>, bool),
+        (exchange, routing_key, topic, reply_to, from_site): (
+            &ShortStr,
+            &ShortStr,
+            Option<&str>,
+            Option<Address>,
+            bool,
+        ),
         destinations: &mut Destinations,
     ) -> Result<(), OperationError> {
         let mut parsed = parse(&destinations.properties)?;
@@ -151,7 +162,8 @@ impl Publisher {
         let keys: Vec<&str> = std::iter::once(routing_key.as_str())
             .chain(selected.iter().filter_map(|key| std::str::from_utf8(key).ok()))
             .collect();
-        destinations.queues = routes.find_all(cluster, access, exchange, &keys, &parsed)?;
+        let message = Addressed { keys: &keys, topic, properties: Some(&parsed) };
+        (destinations.queues, destinations.audience) = routes.find_all(cluster, access, exchange, message)?;
         Ok(())
     }
 }
@@ -350,7 +362,8 @@ mod tests {
             self.routes.refresh();
             let (exchange, routing_key) = (&ShortStr::from_static("amq.fanout"), &ShortStr::default());
             let properties = properties.clone();
-            let publishing = Publishing { exchange, routing_key, properties, reply_to: None, from_site: false };
+            let publishing =
+                Publishing { exchange, routing_key, topic: None, properties, reply_to: None, from_site: false };
             let found = self.publisher.route(&mut self.routes, &self.cluster, &user("me"), publishing);
             found.map(|found| found.properties).map_err(|error| error.to_string())
         }

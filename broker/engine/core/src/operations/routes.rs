@@ -11,7 +11,8 @@ use warren_replication::types::QueueId;
 
 use super::{Access, OperationError};
 use crate::counters::{ExchangeCounters, ExchangeStats};
-use crate::ports::{CatalogAccess, Routing};
+use crate::mqtt::{Audience, Subscribers};
+use crate::ports::{Addressed, CatalogAccess, Route, Routing};
 
 /// The maximum number of cached routes. When there are more, the cache is emptied.
 const MAX_ROUTES: usize = 4096;
@@ -41,8 +42,13 @@ struct Exchange {
     reads_properties: bool,
     /// The user has topic permissions here, so each routing key must be checked.
     limits_topics: bool,
-    by_key: FxHashMap<ShortStr, Arc<[QueueId]>>,
+    by_key: FxHashMap<ShortStr, Targets>,
+    /// The routes of MQTT messages. Topics that share a routing key can match different subscriptions.
+    by_topic: FxHashMap<ShortStr, Targets>,
 }
+
+/// A [`Route`] that is cheap to clone.
+pub(super) type Targets = (Arc<[QueueId]>, Audience);
 
 impl Routes {
     /// An empty cache.
@@ -100,12 +106,20 @@ impl Routes {
         self.exchanges.get(exchange).is_none_or(|known| known.reads_properties)
     }
 
-    /// The queues that a traced copy reaches. Clients cannot publish to its exchange.
+    /// The destinations of a traced copy. Clients cannot publish to its exchange.
     #[must_use]
-    pub fn of_copy(&self, vhost: &str, copy: &Message) -> Vec<QueueId> {
+    pub fn of_copy(&self, vhost: &str, copy: &Message) -> Route {
         let (exchange, key) = (std::str::from_utf8(&copy.exchange), std::str::from_utf8(&copy.routing_key));
-        let found = exchange.ok().zip(key.ok());
-        found.and_then(|(exchange, key)| self.routing.route(vhost, exchange, &[key], None)).unwrap_or_default()
+        let (Ok(exchange), Ok(key)) = (exchange, key) else { return Route::default() };
+        self.routing
+            .route_message(vhost, exchange, Addressed { keys: &[key], ..Addressed::default() })
+            .unwrap_or_default()
+    }
+
+    /// The direct MQTT subscribers.
+    #[must_use]
+    pub fn subscribers(&self) -> &Subscribers {
+        self.routing.subscribers()
     }
 
     fn forget(&mut self) {
@@ -114,7 +128,7 @@ impl Routes {
         self.count = 0;
     }
 
-    /// The queues that a publish reaches.
+    /// The destinations of a publish. `topic` is set for an MQTT message.
     ///
     /// # Errors
     /// The exchange does not exist or is internal, or the user may not publish to it.
@@ -123,39 +137,46 @@ impl Routes {
         cluster: &dyn CatalogAccess,
         access: &Access,
         exchange: &ShortStr,
-        routing_key: &ShortStr,
+        (routing_key, topic): (&ShortStr, Option<&str>),
         properties: impl FnOnce() -> Option<Properties>,
-    ) -> Result<Arc<[QueueId]>, OperationError> {
+    ) -> Result<Targets, OperationError> {
         if !self.exchanges.contains_key(exchange) {
             self.admit(cluster, access, exchange)?;
         }
         self.is_used = true;
         let mut known = self.exchanges.get_mut(exchange);
         if let Some(known) = &mut known
-            && let Some(targets) = known.by_key.get(routing_key)
+            && let Some(targets) = match topic {
+                None => known.by_key.get(routing_key),
+                Some(topic) => known.by_topic.get(topic.as_bytes()),
+            }
         {
             known.published += 1;
-            known.routed += targets.len() as u64;
-            return Ok(Arc::clone(targets));
+            known.routed += targets.0.len() as u64;
+            return Ok(targets.clone());
         }
         let reads_properties = known.as_ref().is_some_and(|known| known.reads_properties);
         if known.as_ref().is_some_and(|known| known.limits_topics) {
-            access.check_topic(&cluster.catalog(), Verb::Write, exchange.as_str(), routing_key.as_str())?;
+            let whole_key = topic.map(warren_mqtt::topic::to_key);
+            let key = whole_key.as_deref().unwrap_or(routing_key.as_str());
+            access.check_topic(&cluster.catalog(), Verb::Write, exchange.as_str(), key)?;
         }
         if let Some(known) = &mut known {
             known.published += 1;
         }
         let properties = if reads_properties { properties() } else { None };
-        let targets: Arc<[QueueId]> = self
-            .routing
-            .route(&access.vhost, exchange.as_str(), &[routing_key.as_str()], properties.as_ref())
-            .ok_or_else(|| Refusal::NotFound(Resource::exchange(&access.vhost, exchange.as_str())))?
-            .into();
+        let message = Addressed { keys: &[routing_key.as_str()], topic, properties: properties.as_ref() };
+        let targets = route(&*self.routing, access, exchange, message)?;
         if let Some(known) = &mut known {
-            known.routed += targets.len() as u64;
+            known.routed += targets.0.len() as u64;
         }
         if let Some(known) = known.filter(|_| !reads_properties) {
-            known.by_key.insert(routing_key.detached(), Arc::clone(&targets));
+            match topic.map(ShortStr::try_from) {
+                None => known.by_key.insert(routing_key.detached(), targets.clone()),
+                Some(Ok(topic)) => known.by_topic.insert(topic, targets.clone()),
+                // Long topics are not cached, which bounds the size of the cache.
+                Some(Err(_)) => return Ok(targets),
+            };
             self.count += 1;
             if self.count > MAX_ROUTES {
                 self.forget();
@@ -164,8 +185,8 @@ impl Routes {
         Ok(targets)
     }
 
-    /// The queues that a publish with several routing keys reaches. Call [`Routes::find`] first,
-    /// which checks the permission for the exchange.
+    /// The destinations of a publish with several routing keys. Call [`Routes::find`] first,
+    /// which checks the permissions for the exchange and the first key.
     ///
     /// # Errors
     /// The user may not use one of the routing keys, or the exchange was deleted meanwhile.
@@ -174,19 +195,16 @@ impl Routes {
         cluster: &dyn CatalogAccess,
         access: &Access,
         exchange: &ShortStr,
-        routing_keys: &[&str],
-        properties: &Properties,
-    ) -> Result<Arc<[QueueId]>, OperationError> {
+        message: Addressed<'_>,
+    ) -> Result<Targets, OperationError> {
         // A full cache was emptied by `find`; then the catalog has to tell.
         if self.exchanges.get(exchange).is_none_or(|known| known.limits_topics) {
             let (catalog, name) = (cluster.catalog(), exchange.as_str());
             if catalog.exchange(&access.vhost, name)?.kind == ExchangeKind::Topic {
-                routing_keys.iter().try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
+                message.keys.iter().skip(1).try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
             }
         }
-        let found = self.routing.route(&access.vhost, exchange.as_str(), routing_keys, Some(properties));
-        let found = found.ok_or_else(|| Refusal::NotFound(Resource::exchange(&access.vhost, exchange.as_str())))?;
-        Ok(found.into())
+        route(&*self.routing, access, exchange, message)
     }
 
     fn admit(
@@ -203,9 +221,20 @@ impl Routes {
         };
         let reads_properties = self.routing.reads_properties(&access.vhost, name);
         let counters = self.stats.of(&access.vhost, name);
-        let by_key = FxHashMap::default();
-        let known = Exchange { counters, published: 0, routed: 0, reads_properties, limits_topics, by_key };
+        let (by_key, by_topic) = Default::default();
+        let known = Exchange { counters, published: 0, routed: 0, reads_properties, limits_topics, by_key, by_topic };
         self.exchanges.insert(exchange.detached(), known);
         Ok(())
     }
+}
+
+fn route(
+    routing: &dyn Routing,
+    access: &Access,
+    exchange: &ShortStr,
+    message: Addressed<'_>,
+) -> Result<Targets, OperationError> {
+    let found = routing.route_message(&access.vhost, exchange.as_str(), message);
+    let found = found.ok_or_else(|| Refusal::NotFound(Resource::exchange(&access.vhost, exchange.as_str())))?;
+    Ok((found.queues.into(), found.audience))
 }

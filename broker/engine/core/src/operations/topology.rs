@@ -6,7 +6,9 @@ use warren_catalog::{
 };
 use warren_replication::types::QueueId;
 
+use super::mqtt::check_filter;
 use super::{Access, OperationError, SELECTOR, selectors};
+use crate::mqtt::{Subscription, filter_of};
 use crate::vhosts::with_default_type;
 
 /// Checks the operations of one user against the current catalog.
@@ -131,6 +133,7 @@ impl Operations<'_> {
     pub fn bind(&self, bind: Bind) -> Result<Change, OperationError> {
         let destination = self.destination(&bind, true)?;
         self.check_source(&bind)?;
+        filter_of(&bind.arguments).map(check_filter).transpose()?;
         // If both ends are missing, RabbitMQ reports the source.
         let source = self.catalog.exchange(&bind.vhost, &bind.exchange)?;
         let binding = binding(&bind, destination?);
@@ -204,6 +207,14 @@ impl Operations<'_> {
             return Err(Refusal::DefaultExchange.into());
         }
         self.access.check(self.catalog, Verb::Read, &self.access.exchange(&bind.exchange))?;
+        // A subscription routes by its filter, whatever its key is.
+        if let Some(subscription) = Subscription::from_arguments(&bind.arguments) {
+            match self.check_subscription(&bind.exchange, &subscription.filter) {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ if bind.routing_key == subscription.binding_key() => return Ok(()),
+                _ => {}
+            }
+        }
         if self.catalog.exchange(&bind.vhost, &bind.exchange).is_ok_and(|source| source.kind == ExchangeKind::Topic) {
             self.access.check_topic(self.catalog, Verb::Read, &bind.exchange, &bind.routing_key)?;
         }

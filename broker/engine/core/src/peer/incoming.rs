@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
-use warren_peer::link::{Hello, LinkAnswer, Turn};
+use warren_peer::link::direct::Kind;
+use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
+use warren_peer::subscribers::{self, Notice};
 use warren_peer::turns::Decoder;
 use warren_peer::{direct, messages};
 use warren_replication::types::Process;
@@ -39,12 +41,10 @@ impl Incoming {
     /// Passes a turn's messages to the shards. It waits while the link is not up or the window is full.
     /// Nothing is read meanwhile, so the peer waits, too.
     pub(super) async fn take(&mut self, mut turn: Turn, attachments: Vec<Bytes>) -> Result<(), Status> {
-        let Self { links, from, stream, changed, window, decoder } = self;
-        let invalid = |error: messages::MessageError| Status::invalid_argument(error.to_string());
         if !turn.direct.is_empty() {
-            let direct: Result<Vec<_>, _> = turn.direct.drain(..).map(direct::decode).collect();
-            links.peers.direct(*from, direct.map_err(invalid)?);
+            self.take_unqueued(std::mem::take(&mut turn.direct)).await?;
         }
+        let Self { links, from, stream, changed, window, decoder } = self;
         let mut decoded = decoder.decode(turn, attachments).map_err(invalid)?;
         if decoded.is_empty() {
             return Ok(());
@@ -55,14 +55,46 @@ impl Incoming {
         let mut permit = window.clone().acquire_many_owned(share).await.map_err(gone)?;
         loop {
             changed.mark_unchanged();
-            let stale = |error: Stale| Status::aborted(error.to_string());
             match links.peers.messages(*from, *stream, decoded, permit).map_err(stale)? {
                 Taken::Yes => return Ok(()),
                 Taken::NotYet(messages, room) => (decoded, permit) = (messages, room),
             }
-            changed.changed().await.map_err(|_| Status::aborted("the peer was removed from the cluster"))?;
+            changed.changed().await.map_err(removed)?;
         }
     }
+
+    /// Passes on direct replies and notices. Changes of filters wait until the link is up, because they end with it.
+    async fn take_unqueued(&mut self, messages: Vec<Direct>) -> Result<(), Status> {
+        let (mut replies, mut notices) = (Vec::new(), Vec::new());
+        for message in messages {
+            match message.kind {
+                Some(Kind::Notice(notice)) => notices.push(subscribers::decode(notice).map_err(invalid)?),
+                _ => replies.push(direct::decode(message).map_err(invalid)?),
+            }
+        }
+        let (traffic, mut changes): (Vec<_>, _) = notices.into_iter().partition(Notice::is_traffic);
+        self.links.peers.direct(self.from, replies, traffic);
+        while !changes.is_empty() {
+            self.changed.mark_unchanged();
+            changes = self.links.peers.notices(self.from, self.stream, changes).map_err(stale)?;
+            if !changes.is_empty() {
+                self.changed.changed().await.map_err(removed)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn invalid(error: messages::MessageError) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn stale(error: Stale) -> Status {
+    Status::aborted(error.to_string())
+}
+
+fn removed(_: watch::error::RecvError) -> Status {
+    Status::aborted("the peer was removed from the cluster")
 }
 
 impl Drop for Incoming {

@@ -34,6 +34,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use warren_peer::direct::DirectMessage;
+use warren_peer::subscribers::Notice;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_store::ClusterId;
@@ -112,6 +113,9 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// Direct replies, and questions about them, have arrived. Unlike other messages they may come
     /// before the link is up or after it broke.
     fn direct(&self, _from: Process, _messages: Vec<DirectMessage>) {}
+
+    /// Notices about direct MQTT subscribers have arrived. Unless they are [traffic](Notice::is_traffic), the link is up.
+    fn notices(&self, _from: Process, _notices: Vec<Notice>) {}
 }
 
 /// All links of a node. Clones are handles to the same.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use prost::Message as _;
 use rand::Rng;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use warren_peer::direct::DirectMessage;
 use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
+use warren_peer::subscribers::{self, Notice};
 use warren_peer::{direct, messages, turns};
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, QueueId};
@@ -38,7 +40,7 @@ type Batch = (Said, usize);
 
 enum Said {
     Queues(Vec<(QueueId, QueueMessage)>),
-    Direct(Vec<DirectMessage>),
+    Direct(Vec<Direct>),
 }
 
 /// Takes messages for a peer while its link is up. When the link breaks, the handle takes nothing
@@ -66,8 +68,17 @@ impl LinkHandle {
 
     /// The same for direct replies.
     pub fn send_direct(&self, messages: Vec<DirectMessage>) {
-        if self.open.load(Relaxed) {
-            let weight = messages.iter().map(direct::weight).sum();
+        self.send_unqueued(messages.into_iter().map(direct::encode).collect());
+    }
+
+    /// The same for notices about direct MQTT subscribers.
+    pub fn send_notices(&self, notices: impl IntoIterator<Item = Notice>) {
+        self.send_unqueued(notices.into_iter().map(subscribers::encode).collect());
+    }
+
+    fn send_unqueued(&self, messages: Vec<Direct>) {
+        if self.open.load(Relaxed) && !messages.is_empty() {
+            let weight = messages.iter().map(Direct::encoded_len).sum();
             self.waiting.put(Said::Direct(messages), weight);
         }
     }
@@ -159,7 +170,7 @@ pub(super) struct Turns {
     receiver: mpsc::UnboundedReceiver<Batch>,
     progress: Arc<Progress>,
     rest: VecDeque<(QueueId, QueueMessage)>,
-    rest_direct: VecDeque<DirectMessage>,
+    rest_direct: VecDeque<Direct>,
 }
 
 /// The messages of one turn of the stream.
@@ -194,11 +205,11 @@ impl Stream for Turns {
         let mut weight = 0;
         loop {
             if let Some(message) = this.rest_direct.front() {
-                weight += direct::weight(message);
+                weight += message.encoded_len();
                 if weight > TURN_BYTES && !turn.direct.is_empty() {
                     break;
                 }
-                turn.direct.extend(this.rest_direct.pop_front().map(direct::encode));
+                turn.direct.extend(this.rest_direct.pop_front());
                 continue;
             }
             let Some((_, message)) = this.rest.front() else {

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use warren_peer::direct::DirectMessage;
+use warren_peer::subscribers::Notice;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 
@@ -127,9 +128,25 @@ impl Peers {
         Ok(Taken::Yes)
     }
 
-    /// Passes on direct replies.
-    pub(super) fn direct(&self, from: Process, messages: Vec<DirectMessage>) {
-        self.events.direct(from, messages);
+    /// Passes on direct replies, and publications for direct subscribers. Neither needs the lock.
+    pub(super) fn direct(&self, from: Process, replies: Vec<DirectMessage>, traffic: Vec<Notice>) {
+        if !replies.is_empty() {
+            self.events.direct(from, replies);
+        }
+        if !traffic.is_empty() {
+            self.events.notices(from, traffic);
+        }
+    }
+
+    /// Passes on notices if the link is up, and otherwise returns them.
+    pub(super) fn notices(&self, from: Process, stream: u64, notices: Vec<Notice>) -> Result<Vec<Notice>, Stale> {
+        let peers = self.peers.lock();
+        let peer = peers.get(&from.node).filter(|peer| peer.incoming == Some(stream)).ok_or(Stale::Replaced)?;
+        if peer.up.is_none() {
+            return Ok(notices);
+        }
+        self.events.notices(from, notices);
+        Ok(Vec::new())
     }
 
     pub(super) fn view(&self) -> Vec<LinkView> {

@@ -121,6 +121,7 @@ mod tests {
     use warren_replication::types::QueueId;
 
     use super::*;
+    use crate::ports::Addressed;
 
     #[test]
     fn the_hash_is_that_of_earlier_releases() {
@@ -140,7 +141,7 @@ mod tests {
 
     fn route(exchange: &ConsistentHash, key: &str, properties: Option<&Properties>) -> u64 {
         let mut found = Found::default();
-        exchange.route(&Routed::new(&[key], properties), &mut found);
+        exchange.route(&Routed::new(Addressed { keys: &[key], topic: None, properties }), &mut found);
         let [queue] = found.queues[..] else { panic!("{:?}", found.queues) };
         queue.0
     }
@@ -158,7 +159,7 @@ mod tests {
             assert!(got.abs_diff(share) < 300, "queue {id}: {got}");
         }
         let (empty, mut found) = (of(HashOn::RoutingKey, &[]), Found::default());
-        empty.route(&Routed::new(&["k"], None), &mut found);
+        empty.route(&Routed::new(Addressed { keys: &["k"], ..Addressed::default() }), &mut found);
         assert!(found.queues.is_empty());
     }
 

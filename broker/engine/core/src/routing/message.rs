@@ -7,21 +7,32 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_catalog::Arguments;
 use warren_convert::amqp091::{delay, schedule};
+use warren_mqtt::topic;
 
 use super::copies;
 use crate::arguments::from_wire;
+use crate::ports::Addressed;
 
 /// A message that is being routed. Its headers are decoded at most once, and only if an exchange reads them.
 pub(super) struct Routed<'m> {
     pub(super) keys: &'m [&'m str],
     pub(super) properties: Option<&'m Properties>,
+    topic: Option<&'m str>,
+    translated_key: OnceCell<Option<String>>,
     headers: OnceCell<Option<FieldTable>>,
     arguments: OnceCell<Arguments>,
 }
 
 impl<'m> Routed<'m> {
-    pub(super) fn new(keys: &'m [&'m str], properties: Option<&'m Properties>) -> Self {
-        Self { keys, properties, headers: OnceCell::new(), arguments: OnceCell::new() }
+    pub(super) fn new(Addressed { keys, topic, properties }: Addressed<'m>) -> Self {
+        let (translated_key, headers, arguments) = Default::default();
+        Self { keys, properties, topic, translated_key, headers, arguments }
+    }
+
+    /// The topic that MQTT subscriptions match. `CC` and `BCC` do not count, because a subscriber must receive a topic
+    /// that matches its filter.
+    pub(super) fn topic(&self) -> Option<&str> {
+        self.topic.or_else(|| self.translated_key.get_or_init(|| topic::from_key(self.keys.first()?)).as_deref())
     }
 
     pub(super) fn headers(&self) -> Option<&FieldTable> {

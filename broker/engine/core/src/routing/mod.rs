@@ -8,14 +8,15 @@
 //! - `message.rs`: what exchanges read of a message; `copies.rs`: routing keys in `CC` and `BCC`
 //! - `targets.rs`: the destinations of bindings
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use warren_amqp::Properties;
 use warren_catalog::{Change, State};
-use warren_replication::types::{NodeId, QueueId};
+use warren_replication::types::NodeId;
 
-use crate::ports::Routing;
+use crate::mqtt::Subscribers;
+use crate::ports::{Addressed, Route, Routing};
 
 pub mod copies;
 mod direct;
@@ -43,6 +44,7 @@ pub use message::no_longer_delayed;
 pub struct Routes {
     table: RwLock<Table>,
     localities: RwLock<Localities>,
+    subscribers: Arc<Subscribers>,
     generation: AtomicU64,
 }
 
@@ -90,7 +92,7 @@ impl Routes {
 
 impl Routing for Routes {
     fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
+        self.generation.load(Ordering::Acquire) + self.subscribers.generation()
     }
 
     fn is_traced(&self, vhost: &str) -> bool {
@@ -101,14 +103,12 @@ impl Routing for Routes {
         self.table.read().reads_properties(vhost, exchange)
     }
 
-    fn route(
-        &self,
-        vhost: &str,
-        exchange: &str,
-        routing_keys: &[&str],
-        properties: Option<&Properties>,
-    ) -> Option<Vec<QueueId>> {
-        self.table.read().route(vhost, exchange, routing_keys, properties, &self.localities)
+    fn route_message(&self, vhost: &str, exchange: &str, message: Addressed<'_>) -> Option<Route> {
+        self.table.read().route(vhost, exchange, message, &self.localities, &self.subscribers)
+    }
+
+    fn subscribers(&self) -> &Arc<Subscribers> {
+        &self.subscribers
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
-use warren_amqp::Properties;
 use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, Queue, State};
+use warren_mqtt::topic::{self, TopicTree};
 use warren_replication::types::QueueId;
 
 use super::direct::Direct;
@@ -16,8 +16,10 @@ use super::headers::Headers;
 use super::locality::Localities;
 use super::message::Routed;
 use super::one_of::OneOf;
-use super::targets::Found;
+use super::targets::{Found, Targets};
 use super::topic::Topic;
+use crate::mqtt::{Audience, Subscribers, filter_of};
+use crate::ports::{Addressed, Route};
 use crate::vhosts::Metadata;
 
 /// All vhosts by name.
@@ -36,6 +38,8 @@ struct Vhost {
 #[derive(Debug)]
 struct Exchange {
     kind: Kind,
+    /// The bindings that are MQTT subscriptions, by their filters. The kind does not apply to them.
+    subscriptions: TopicTree<Targets>,
     /// The exchanges bound to this one, with their number of bindings.
     chains: BTreeMap<Box<str>, usize>,
     /// The alternate exchange, for messages that reach nothing from here.
@@ -78,6 +82,7 @@ impl Exchange {
         };
         Self {
             kind,
+            subscriptions: TopicTree::default(),
             chains: BTreeMap::new(),
             alternate: alternate.map(Into::into),
             waiting_room: declared.delay_queue(),
@@ -91,6 +96,13 @@ impl Exchange {
             *self.chains.entry(name.as_str().into()).or_default() += 1;
         }
         let destination = destination.clone();
+        if let Some(filter) = filter_of(arguments) {
+            // The membership in a shared subscription routes nothing: the group's queue has a binding of its own.
+            if let Ok((None, _)) = topic::split_shared(filter) {
+                self.subscriptions.get_or_default(filter).insert(destination);
+            }
+            return;
+        }
         match &mut self.kind {
             Kind::Direct(direct) => direct.insert(key, destination),
             Kind::Fanout(fanout) => fanout.insert(destination),
@@ -109,6 +121,15 @@ impl Exchange {
             if *bindings == 0 {
                 self.chains.remove(name.as_str());
             }
+        }
+        if let Some(filter) = filter_of(arguments) {
+            if let Some(targets) = self.subscriptions.get_mut(filter) {
+                targets.remove(destination);
+                if targets.is_empty() {
+                    self.subscriptions.remove(filter);
+                }
+            }
+            return;
         }
         match &mut self.kind {
             Kind::Direct(direct) => direct.remove(key, destination),
@@ -131,9 +152,15 @@ impl Exchange {
             }
     }
 
-    /// Adds the queues and exchanges that a message reaches from here. If there are none, it goes
-    /// to the alternate exchange.
-    fn route<'a>(&'a self, message: &Routed<'_>, localities: &RwLock<Localities>, found: &mut Found<'a>) {
+    /// Adds the queues and exchanges that a message reaches from here. `add_direct` adds its direct subscribers, and returns
+    /// whether there are any. If the message reaches nothing, it goes to the alternate exchange.
+    fn route<'a>(
+        &'a self,
+        message: &Routed<'_>,
+        localities: &RwLock<Localities>,
+        found: &mut Found<'a>,
+        add_direct: impl FnOnce() -> bool,
+    ) {
         if let Some(room) = self.waiting_room.filter(|_| message.is_delayed() || self.reschedules && message.is_order())
         {
             found.queues.push(room);
@@ -151,7 +178,12 @@ impl Exchange {
             Kind::LocalRandom(one_of) => one_of.locally(&localities.read(), found),
             Kind::ModulusHash(one_of) => one_of.by_hash(message.keys.first().unwrap_or(&""), found),
         }
-        if (found.queues.len(), found.exchanges.len()) == before {
+        if !self.subscriptions.is_empty()
+            && let Some(topic) = message.topic()
+        {
+            self.subscriptions.for_matching_filters(topic, |targets| targets.add_to(found));
+        }
+        if !add_direct() && (found.queues.len(), found.exchanges.len()) == before {
             found.exchanges.extend(self.alternate.as_deref());
         }
     }
@@ -304,32 +336,34 @@ impl Table {
         false
     }
 
-    /// The queues that a message reaches, sorted and without duplicates.
+    /// The destinations of a message.
     pub(super) fn route(
         &self,
-        vhost: &str,
+        vhost_name: &str,
         exchange: &str,
-        routing_keys: &[&str],
-        properties: Option<&Properties>,
+        message: Addressed<'_>,
         localities: &RwLock<Localities>,
-    ) -> Option<Vec<QueueId>> {
-        let vhost = self.0.get(vhost)?;
+        subscribers: &Subscribers,
+    ) -> Option<Route> {
+        let vhost = self.0.get(vhost_name)?;
         let mut found = Found::default();
         if exchange.is_empty() {
-            found.queues.extend(routing_keys.iter().filter_map(|key| vhost.queues.get(*key)));
+            found.queues.extend(message.keys.iter().filter_map(|key| vhost.queues.get(*key)));
         } else {
             found.exchanges.push(&**vhost.exchanges.get_key_value(exchange)?.0);
         }
-        let message = Routed::new(routing_keys, properties);
-        let mut visited = BTreeSet::new();
+        let message = Routed::new(message);
+        let (mut visited, mut scopes) = (BTreeSet::new(), Vec::new());
         while let Some(name) = found.exchanges.pop() {
             // Exchanges may be bound in a circle.
             if let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) {
-                exchange.route(&message, localities, &mut found);
+                let add_direct =
+                    || subscribers.find(vhost_name, name, || message.topic()).map(|it| scopes.push(it)).is_some();
+                exchange.route(&message, localities, &mut found, add_direct);
             }
         }
         found.queues.sort_unstable();
         found.queues.dedup();
-        Some(found.queues)
+        Some(Route { queues: found.queues, audience: Audience::new(scopes) })
     }
 }

@@ -18,7 +18,8 @@ use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Progress, To
 
 use super::{Moves, Reports, death, notice};
 use crate::batch::Batch;
-use crate::ports::Routing;
+use crate::mqtt::Outbox;
+use crate::ports::{Addressed, Routing};
 use crate::routing::{copies, no_longer_delayed};
 
 /// The same warning is logged at most once in this time.
@@ -114,6 +115,8 @@ type Routed = Result<(Message, Vec<QueueId>), Option<Discard>>;
 pub(super) struct Outgoing {
     /// Publishes to the target queues.
     pub(super) publishes: Vec<(QueueId, Local)>,
+    /// Messages for direct MQTT subscribers.
+    pub(super) outbox: Outbox,
     pub(super) reports: Reports,
 }
 
@@ -128,6 +131,7 @@ pub(super) struct Mover {
     sources: FxHashMap<QueueId, Source>,
     moving: FxHashMap<u64, Moving>,
     batch: Batch,
+    outbox: Outbox,
     arrived: FxHashMap<(QueueId, Epoch), Vec<Offset>>,
     deferred: FxHashMap<(QueueId, Epoch), Vec<Deferral>>,
     discarded: FxHashMap<(QueueId, Discard), u64>,
@@ -144,6 +148,7 @@ impl Mover {
             sources: FxHashMap::default(),
             moving: FxHashMap::default(),
             batch: Batch::default(),
+            outbox: Outbox::default(),
             arrived: FxHashMap::default(),
             deferred: FxHashMap::default(),
             discarded: FxHashMap::default(),
@@ -209,7 +214,8 @@ impl Mover {
             self.discarded.drain().map(|((queue, why), count)| (queue, Input::Discarded(queue, why, count)));
         let arrived = self.arrived.drain().map(|((queue, epoch), all)| (queue, Input::Transferred(queue, epoch, all)));
         let deferred = self.deferred.drain().map(|((queue, epoch), all)| (queue, Input::Deferred(queue, epoch, all)));
-        Outgoing { reports: discarded.chain(arrived).chain(deferred).collect(), publishes: self.batch.take() }
+        let reports = discarded.chain(arrived).chain(deferred).collect();
+        Outgoing { reports, publishes: self.batch.take(), outbox: std::mem::take(&mut self.outbox) }
     }
 
     /// The message's queue, if its leader still waits for the result.
@@ -285,8 +291,20 @@ impl Mover {
         let selected = headers.and_then(|headers| copies::keys(&headers).ok()).unwrap_or_default();
         let keys = std::iter::once(&message.routing_key).chain(&selected);
         let keys: SmallVec<[&str; 2]> = keys.filter_map(|key| std::str::from_utf8(key).ok()).collect();
-        let routes = self.routing.route(&queue.vhost, exchange, &keys, properties.as_ref());
+        let addressed =
+            Addressed { keys: &keys, topic: moving.original.topic(&message), properties: properties.as_ref() };
+        let route = self.routing.route_message(&queue.vhost, exchange, addressed);
         drop(keys);
+        let (routes, audience) = route.map(|route| (route.queues, route.audience)).unzip();
+        if let Some(audience) = audience.filter(|audience| !audience.is_empty()) {
+            // Direct subscribers confirm nothing, so they get only the first attempt, and do not satisfy `at-least-once`.
+            if moving.transfer.resumption.is_none() {
+                self.outbox.push(audience, &moving.original.restore(message.clone()));
+            }
+            if !keeps && routes.as_ref().is_some_and(Vec::is_empty) {
+                return Err(None);
+            }
+        }
         let example = || format!("{} to exchange '{exchange}'", queue.resource());
         if keeps && routes.as_ref().is_none_or(Vec::is_empty) {
             self.complain(now, "dead letters have no route and are kept until they have one", example);

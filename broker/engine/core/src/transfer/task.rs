@@ -27,7 +27,7 @@ pub async fn run(
     report: impl Fn(Reports) + Send,
 ) {
     let session = Session::new(me, CONNECTION, 0, 0);
-    let mut mover = Mover::new(session, routing, longest_properties);
+    let mut mover = Mover::new(session, Arc::clone(&routing), longest_properties);
     let (to, mut answers) = mpsc::unbounded_channel();
     queues.register(CONNECTION, to);
     let (mut moved, mut answered) = (Vec::new(), Vec::new());
@@ -42,7 +42,8 @@ pub async fn run(
             moved.drain(..).for_each(|moves| mover.moves(&catalog, now, moves));
             answered.drain(..).for_each(|events| mover.answers(&catalog, now, events));
         }
-        let Outgoing { publishes, reports } = mover.take();
+        let Outgoing { publishes, outbox, reports } = mover.take();
+        routing.subscribers().publish_now(outbox);
         if !publishes.is_empty() {
             queues.submit(publishes);
         }

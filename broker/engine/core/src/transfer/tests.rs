@@ -18,6 +18,8 @@ use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Resumption, 
 
 use super::Moves;
 use super::mover::Mover;
+use crate::mqtt::Subscriber;
+use crate::ports::Routing;
 use crate::routing::Routes;
 
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
@@ -112,6 +114,7 @@ impl World {
 
     fn take(&mut self) -> (Vec<Given>, Vec<(QueueId, Vec<u64>)>) {
         let out = self.mover.take();
+        self.routes.subscribers().publish_now(out.outbox);
         let mut given = Vec::new();
         for (queue, request) in out.publishes {
             let Local::Publish { messages, .. } = request else { panic!("{request:?}") };
@@ -209,6 +212,25 @@ fn what_leads_nowhere_has_arrived_at_once() {
     }
     let unroutable = (Discard::Unroutable, 1);
     assert_eq!(world.discarded, [unroutable, unroutable, unroutable, (Discard::Expired, 1)]);
+}
+
+#[test]
+fn a_direct_subscriber_receives_a_dead_letter_once_and_does_not_satisfy_at_least_once() {
+    let mut world = World::new();
+    let (source, transfer) = (world.queue("source"), dead(1, Reason::Expired));
+    let mut subscriber = Subscriber::new(world.routes.subscribers(), "/", "amq.topic", 1 << 20);
+    subscriber.subscribe("dead/+");
+    let to = to("amq.topic", Some("dead.letter"));
+    world.moves(source, Some(to.clone()), vec![transfer.clone()]);
+    assert_eq!((world.told(), world.discarded.len()), ((vec![], vec![(source, vec![1])]), 0));
+    assert!(subscriber.take().is_some());
+
+    let to = Some(DeadLetter { at_least_once: true, ..to });
+    world.moves(source, to.clone(), vec![transfer.clone()]);
+    let retry = world.resumed(transfer.clone(), Obstacle::NoRoute);
+    world.moves(source, to, retry);
+    world.resumed(transfer, Obstacle::NoRoute);
+    assert_eq!(std::iter::from_fn(|| subscriber.take()).map(|run| run.count()).sum::<usize>(), 1);
 }
 
 #[test]

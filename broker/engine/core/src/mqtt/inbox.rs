@@ -1,0 +1,121 @@
+//! The messages that wait for one direct subscriber.
+//!
+//! An inbox fills for one of two reasons. If the client's socket is full, the inbox is *blocked*, and new messages are dropped
+//! at its capacity. If the connection's task only waits for a CPU, the inbox is *lagging*, and publishers pause. So a
+//! publisher adapts to the speed of the node, but never to that of a client.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Run;
+
+/// An inbox that is not blocked lags when more than this fraction of its capacity is used.
+const LAG_DIVISOR: usize = 4;
+/// The slots that an empty inbox keeps.
+const SPARE: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Inbox {
+    /// In bytes.
+    capacity: usize,
+    state: Mutex<State>,
+    caught_up: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    runs: VecDeque<Arc<Run>>,
+    bytes: usize,
+    dropped: u64,
+    is_blocked: bool,
+    waker: Option<Waker>,
+}
+
+/// The result of [`Inbox::push`].
+pub(super) struct Pushed {
+    pub(super) is_dropped: bool,
+    pub(super) is_lagging: bool,
+}
+
+impl Inbox {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, state: Mutex::default(), caught_up: Notify::new() }
+    }
+
+    /// Adds a run, or drops it if the inbox is full. The last run may exceed the capacity, so that any message fits.
+    pub(super) fn push(&self, run: &Arc<Run>) -> Pushed {
+        let mut state = self.state.lock();
+        let is_dropped = state.bytes > self.capacity;
+        if is_dropped {
+            state.dropped += run.count() as u64;
+        } else {
+            state.bytes += run.weight();
+            state.runs.push_back(Arc::clone(run));
+        }
+        let (waker, is_lagging) = (state.waker.take(), self.is_lagging(&state));
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        Pushed { is_dropped, is_lagging }
+    }
+
+    pub(super) fn take(&self) -> Option<Arc<Run>> {
+        self.change(|state| {
+            let run = state.runs.pop_front()?;
+            state.bytes -= run.weight();
+            if state.runs.is_empty() {
+                state.runs.shrink_to(SPARE);
+            }
+            Some(run)
+        })
+    }
+
+    pub(super) fn poll_ready(&self, context: &Context<'_>, has_room: bool) -> Poll<()> {
+        self.change(|state| {
+            state.is_blocked = !has_room;
+            if has_room && !state.runs.is_empty() {
+                return Poll::Ready(());
+            }
+            state.waker = has_room.then(|| context.waker().clone());
+            Poll::Pending
+        })
+    }
+
+    /// Lets publishers continue until the connection polls the inbox again.
+    pub(super) fn block(&self) {
+        self.change(|state| state.is_blocked = true);
+    }
+
+    /// Waits until the inbox no longer lags.
+    pub(super) async fn caught_up(&self) {
+        // `notify_waiters` also reaches a future that was created but not yet polled.
+        let notified = self.caught_up.notified();
+        if self.is_lagging(&self.state.lock()) {
+            notified.await;
+        }
+    }
+
+    /// The number of messages that were dropped.
+    pub(super) fn dropped(&self) -> u64 {
+        self.state.lock().dropped
+    }
+
+    fn is_lagging(&self, state: &State) -> bool {
+        !state.is_blocked && state.bytes > self.capacity / LAG_DIVISOR
+    }
+
+    /// Changes the state, and resumes the publishers if the lag ends.
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let was_lagging = self.is_lagging(&state);
+        let result = change(&mut state);
+        if was_lagging && !self.is_lagging(&state) {
+            drop(state);
+            self.caught_up.notify_waiters();
+        }
+        result
+    }
+}

@@ -1,0 +1,94 @@
+//! The routing of messages to MQTT subscriptions.
+//!
+//! A subscription with a queue is a binding whose arguments hold its filter (`subscription.rs`). A *direct* subscriber has
+//! neither a queue nor a binding, and receives each message at most once:
+//!
+//! - `subscribers.rs`: the filters of all direct subscribers in the cluster; `peers.rs`: their exchange between nodes
+//! - `fan_out.rs`: passes messages to subscribers and nodes; `run.rs`: the messages that subscribers share
+//! - `subscriber.rs`: a connection's handle; `inbox.rs`: its bounded buffer
+
+mod fan_out;
+mod inbox;
+mod peers;
+mod run;
+mod subscriber;
+mod subscribers;
+mod subscription;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use warren_amqp::{Properties, PropertiesBuilder};
+use warren_convert::amqp091::{mark, notify};
+use warren_convert::mqtt::{self, Publication};
+use warren_message::{Format, Message, Sender};
+use warren_mqtt::topic;
+
+pub use fan_out::{Outbox, Pause};
+pub use run::Run;
+pub use subscriber::Subscriber;
+pub use subscribers::{Audience, Statistics, Subscribers};
+pub use subscription::Subscription;
+pub(crate) use subscription::filter_of;
+
+use crate::local_channel::{LocalChannel, Outcome};
+use crate::ports::{Addressed, Broker};
+use crate::{delivery, first_death};
+
+/// The encoded [`Publication`] that subscribers receive for a message of any format. `None` if its routing key is not a
+/// valid topic.
+#[inline]
+#[must_use]
+pub fn publication_of(message: &Message) -> Option<Bytes> {
+    if message.envelope.format() == Format::MQTT {
+        return mqtt::for_delivery(message);
+    }
+    let mut message = message.clone();
+    delivery::prepare(&mut message, None, &mut BytesMut::new());
+    mqtt::from_091(&message)
+}
+
+/// Publishes encoded [`Publication`]s on the broker's own behalf, such as wills, and returns the outcome of each. It checks
+/// no permissions. Queues drop a repeated message by its [`Sender`], but direct subscribers receive it again.
+pub async fn publish(
+    broker: &Arc<dyn Broker>,
+    vhost: &str,
+    exchange: &str,
+    publications: Vec<(Bytes, Sender)>,
+) -> Vec<Outcome> {
+    let (routing, mut outbox) = (broker.routing(), Outbox::default());
+    let route = |(body, sender): (Bytes, Sender)| {
+        let Some(publication) = Publication::parse(&body) else { return Default::default() };
+        let (key, view) = (topic::to_short_key(publication.topic), mqtt::view(&publication));
+        let parsed = Properties::parse(&view).ok();
+        let addressed = Addressed { keys: &[&key], topic: Some(publication.topic), properties: parsed.as_ref() };
+        let route = routing.route_message(vhost, exchange, addressed).unwrap_or_default();
+        let properties = parsed.filter(|_| mqtt::needs_view(&publication)).map(untrusted).unwrap_or_default();
+        let envelope = mqtt::envelope(&publication, &properties, sender);
+        let message =
+            Message { exchange: exchange.to_owned().into(), routing_key: key.into(), envelope, properties, body };
+        outbox.push(route.audience, &message);
+        (route.queues, message)
+    };
+    let messages = publications.into_iter().map(route).collect();
+    if let Some(pause) = routing.subscribers().publish(outbox) {
+        pause.await;
+    }
+    LocalChannel::open(Arc::clone(broker)).publish_each(messages).await
+}
+
+/// The view of a message whose publisher's permissions are unknown, so that it cannot claim to be a dead letter.
+fn untrusted(view: Properties) -> Bytes {
+    match view.headers().filter(|headers| headers.names().any(first_death::is_claimed_by)) {
+        Some(headers) => {
+            // The mark that hides the added header would also enable a request for notifications.
+            let headers = first_death::distrust(&headers);
+            let headers = headers.iter().filter(|(name, _)| !notify::is_one(name)).collect();
+            mark::set(&PropertiesBuilder { headers: Some(headers), ..view.to_builder() }.encode())
+        }
+        None => view.as_bytes().clone(),
+    }
+}

@@ -1,0 +1,80 @@
+//! Consecutive messages that go to the same direct subscribers. They share one copy, so the cost of a fan-out is per run
+//! and not per message.
+
+use std::sync::OnceLock;
+
+use bytes::{Buf, BufMut, Bytes};
+use warren_convert::mqtt::Publication;
+
+/// A run ends when it has this many bytes.
+const FULL: usize = 64 << 10;
+/// The memory of a run apart from its messages, in bytes.
+const OVERHEAD: usize = 160;
+
+/// Messages for direct subscribers, in the order of their publisher.
+#[derive(Debug, Default)]
+pub struct Run {
+    /// The encoded publications, each after its length. They are copied, so that a slow subscriber keeps no larger
+    /// buffer alive.
+    bytes: Vec<u8>,
+    count: usize,
+    max_len: usize,
+    has_options: bool,
+    /// The packets for MQTT 3 and for MQTT 5.
+    packets: [OnceLock<Bytes>; 2],
+}
+
+impl Run {
+    /// The messages.
+    pub fn publications(&self) -> impl Iterator<Item = Publication<'_>> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || {
+            let length = rest.try_get_u32().ok()?;
+            Publication::parse(rest.split_off(..length as usize)?)
+        })
+    }
+
+    /// The number of messages.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Whether no message has an expiry or the retain flag, so that its packet depends on neither the time nor the option
+    /// Retain As Published.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        !self.has_options
+    }
+
+    /// An upper bound for the size of each message's QoS 0 packet without subscription identifiers, in bytes.
+    #[must_use]
+    pub fn max_len(&self) -> usize {
+        self.max_len
+    }
+
+    /// The packets of all messages. Only the first subscriber of each protocol version calls `encode`.
+    pub fn packets(&self, is_v5: bool, encode: impl FnOnce(&Self) -> Bytes) -> &Bytes {
+        self.packets[usize::from(is_v5)].get_or_init(|| encode(self))
+    }
+
+    /// Appends a message. `publication` must be parsed from `encoded`.
+    pub(super) fn push(&mut self, publication: &Publication<'_>, encoded: &[u8]) {
+        self.bytes.reserve(size_of::<u32>() + encoded.len());
+        self.bytes.put_u32(encoded.len() as u32);
+        self.bytes.put_slice(encoded);
+        self.count += 1;
+        // The stored form has a longer head than a packet.
+        self.max_len = self.max_len.max(encoded.len());
+        self.has_options |= publication.retain || publication.expiry.is_some();
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.len() >= FULL
+    }
+
+    /// The bytes that it counts for in a subscriber's buffer.
+    pub(super) fn weight(&self) -> usize {
+        OVERHEAD + self.bytes.len()
+    }
+}
