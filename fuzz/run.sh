@@ -13,7 +13,7 @@ case $1 in
 esac
 shift
 targets=("$@")
-((${#targets[@]})) || targets=(frames methods tables kafka stream stomp amqp10 selectors)
+((${#targets[@]})) || targets=(frames methods tables kafka stream mqtt stomp amqp10 selectors)
 
 host=$(rustc --print host-tuple)
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/fuzz
