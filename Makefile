@@ -249,6 +249,22 @@ amqp10-recording: ## Record AMQP 1.0 of RabbitMQ 4.2 again (needs micromamba)
 	@deploy/prerequisites.sh python
 	tests/amqp10/record.sh
 
+.PHONY: mqtt
+mqtt: build ## Test MQTT against the normative statements of 3.1.1 and 5, and with Paho while a node is killed
+	@deploy/prerequisites.sh python
+	tests/mqtt/run.sh "$(WARREN)"
+
+.PHONY: mqtt-clients
+mqtt-clients: build ## Test MQTT.js in a browser, HiveMQ's client and Mosquitto's tools, and check the MQTT cases against Mosquitto
+	@for what in python java page mqtt; do deploy/prerequisites.sh $$what; done
+	tests/mqtt/run.sh "$(WARREN)" conformance.py --mosquitto
+	tests/mqtt/run.sh "$(WARREN)" -m unittest --verbose clients
+
+.PHONY: mqtt-drill
+mqtt-drill: build ## Check MQTT's guarantees while nodes are killed, frozen and partitioned (OPTIONS="--faults 30 --seed 2")
+	@deploy/prerequisites.sh python
+	tests/mqtt/run.sh "$(WARREN)" drill.py $(OPTIONS)
+
 .PHONY: stomp
 stomp: build ## Test STOMP with stomp.py, and compare it with the recording of RabbitMQ 4.2
 	@deploy/prerequisites.sh python

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|proton|ldap|rust|clients|java|kafka|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq
+# and says which. Usage: prerequisites.sh build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq
 set -euo pipefail
 
 what=${1:-build}
@@ -66,6 +66,10 @@ kafka)
     need npm npm
     need go golang-go
     ;;
+mqtt)
+    [[ -x /usr/sbin/mosquitto ]] || need mosquitto mosquitto
+    need mosquitto_sub mosquitto-clients
+    ;;
 drills)
     need ip iproute2
     need iptables iptables
@@ -109,7 +113,7 @@ rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
 *)
-    echo "usage: $0 build|python|proton|ldap|rust|clients|java|kafka|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq" >&2
+    echo "usage: $0 build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq" >&2
     exit 2
     ;;
 esac
@@ -135,6 +139,10 @@ if ((${#missing[@]})); then
     export DEBIAN_FRONTEND=noninteractive
     "${root[@]}" apt-get update -qq
     "${root[@]}" apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    # The tests run their own Mosquitto too, and the package's service would occupy port 1883.
+    if [[ " ${missing[*]} " == *" mosquitto "* && -d /run/systemd/system ]]; then
+        "${root[@]}" systemctl disable --now mosquitto
+    fi
 fi
 
 if [[ $what == build ]] && ! command -v cargo >/dev/null 2>&1; then

@@ -4,10 +4,8 @@ import argparse
 import collections
 import contextlib
 import itertools
-import os
 import random
 import re
-import signal
 import sys
 import threading
 import time
@@ -26,7 +24,6 @@ PORT, PARTITIONS = 9092, 3
 # Each group copies the topic `plain` to the topic that has the name of its protocol.
 PROTOCOLS = ("classic", "consumer")
 TOPICS = ("plain", "ledger", *PROTOCOLS)
-FAULTS = ("kill", "freeze", "partition")
 PAUSE = 0.2
 # A line of librdkafka's debug log. It numbers each partition's records from 1.
 IMPLICIT_ACK = re.compile(r"\[(\d+)\] \d+ message\(s\) implicitly acked by subsequent batch success \(msgids (\d+)\.\.(\d+)")
@@ -41,23 +38,6 @@ class Nodes(machines.Machines):
         return {"bootstrap.servers": ",".join(f"{node.host}:{PORT}" for node in self.nodes), "log_level": 0,
                 "error_cb": lambda _: None, "socket.timeout.ms": 3000, "reconnect.backoff.max.ms": 500,
                 "topic.metadata.refresh.interval.ms": 1000} | more
-
-    def is_healthy(self) -> bool:
-        return all(len(queue["in_sync"]) == len(self.nodes) for node in self.nodes for queue in node.get("/api/queues"))
-
-    @contextlib.contextmanager
-    def fault(self, kind: str, node: Node):
-        pid = int((node.folder / "pid").read_text())
-        begin, end = {
-            "kill": (node.kill, lambda: self.run(node)),
-            "freeze": (lambda: os.kill(pid, signal.SIGSTOP), lambda: os.kill(pid, signal.SIGCONT)),
-            "partition": (lambda: self.cut(node), self.heal),
-        }[kind]
-        begin()
-        try:
-            yield
-        finally:
-            end()
 
 
 def with_watchdog(call, *arguments) -> None:
@@ -239,10 +219,10 @@ def disturb(nodes: Nodes, workload: Workload, clients: list, faults: int) -> Non
 
         eventually("progressing", has_progressed, 3 * PATIENCE)
 
-    for number, kind in zip(range(faults), itertools.cycle(FAULTS)):
+    for number, kind in zip(range(faults), itertools.cycle(machines.FAULTS)):
         wait_for_progress()
         leader = coordinator(nodes)
-        victim, seconds = leader if number < len(FAULTS) else chance.choice(nodes.nodes), chance.uniform(1, 9)
+        victim, seconds = leader if number < len(machines.FAULTS) else chance.choice(nodes.nodes), chance.uniform(1, 9)
         print(f"{kind} {victim.name}{' (the coordinator)' * (victim is leader)} for {seconds:.1f} s", flush=True)
         with nodes.fault(kind, victim):
             time.sleep(seconds)

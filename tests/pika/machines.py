@@ -3,9 +3,11 @@ a network namespace with the address that its file says, joined by a bridge. Nod
 be cut off from each other and not from their clients. All of it is in a network that
 this process alone has, and goes with it."""
 
+import contextlib
 import os
 import pathlib
 import secrets
+import signal
 import subprocess
 import sys
 import tempfile
@@ -18,6 +20,7 @@ SUBNET = "10.20.30."
 # Where packets go that nobody is to get.
 NOBODY = "02:00:00:00:00:ff"
 INSIDE = "WARREN_TEST_NETWORK"
+FAULTS = ("kill", "freeze", "partition")
 
 
 def ip(*arguments: str) -> None:
@@ -103,3 +106,21 @@ class Machines(Cluster):
         while self.cut_off:
             one, to = self.cut_off.pop()
             ip("-n", self.space(one), "neigh", "del", to.host, "dev", "eth0")
+
+    def is_healthy(self) -> bool:
+        return all(len(queue["in_sync"]) == len(self.nodes) for node in self.nodes for queue in node.get("/api/queues"))
+
+    @contextlib.contextmanager
+    def fault(self, kind: str, node: Node):
+        """Applies one of `FAULTS` for the duration of a block."""
+        pid = int((node.folder / "pid").read_text())
+        begin, end = {
+            "kill": (node.kill, lambda: self.run(node)),
+            "freeze": (lambda: os.kill(pid, signal.SIGSTOP), lambda: os.kill(pid, signal.SIGCONT)),
+            "partition": (lambda: self.cut(node), self.heal),
+        }[kind]
+        begin()
+        try:
+            yield
+        finally:
+            end()

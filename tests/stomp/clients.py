@@ -1,28 +1,15 @@
 """stomp.js in Chromium, directly and through Spring's broker relay, while the queue's leader is killed under load."""
 
-import hashlib
 import json
-import os
 import pathlib
 import subprocess
 import tempfile
 import unittest
 
 from harness import StompCluster
+from jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent
-JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
-
-
-def spring_jars():
-    """Downloads the jars into the cache directory once."""
-    cache = pathlib.Path(os.environ.get("XDG_CACHE_HOME", pathlib.Path.home() / ".cache"))
-    jars = cache / "warren" / f"stomp-jars-{hashlib.sha256((HERE / 'spring/pom.xml').read_bytes()).hexdigest()[:12]}"
-    if not (jars / "complete").exists():
-        subprocess.run(["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", f"-DoutputDirectory={jars}"],
-                       cwd=HERE / "spring", check=True, env=os.environ | {"MAVEN_OPTS": " ".join(JVM)})
-        (jars / "complete").touch()
-    return f"{jars}/*"
 
 
 class Browser(unittest.TestCase):
@@ -56,7 +43,7 @@ class Browser(unittest.TestCase):
         self.assertEqual([staying["connects"], staying["errors"], moving["errors"]], [1, [], []])
 
     def test_spring_relay(self):
-        jars, classes = spring_jars(), self.enterContext(tempfile.TemporaryDirectory())
+        jars, classes = download(HERE / "spring/pom.xml"), self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-parameters", "-cp", jars, "-d", classes,
                         HERE / "spring/Relay.java"], check=True)
         ports = (str(self.cluster.port(node)) for node in (self.leader, *self.survivors))

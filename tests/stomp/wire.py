@@ -7,7 +7,7 @@ import socket
 import struct
 from typing import NamedTuple
 
-TIMEOUT = float(os.environ.get("STOMP_TIMEOUT", "60"))
+TIMEOUT = float(os.environ.get("SOCKET_TIMEOUT", "60"))
 TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
 
 
@@ -26,8 +26,8 @@ class Frame(NamedTuple):
 class Stream:
     """A TCP connection, optionally with TLS."""
 
-    def __init__(self, port, tls=None):
-        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT)
+    def __init__(self, port, tls=None, host="127.0.0.1", timeout=TIMEOUT):
+        self.socket = socket.create_connection((host, port), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname="localhost")

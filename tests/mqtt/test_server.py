@@ -1,0 +1,306 @@
+"""What the specifications leave to a server: logins, permissions, limits, alarms, other protocols and restarts."""
+
+import contextlib
+import pathlib
+import re
+import ssl
+import sys
+import tempfile
+import unittest
+import urllib.parse
+
+import packets
+import pika
+from brokers import MqttCluster, Scope
+from cluster import eventually
+from packets import V3, V5, Kind
+from tokens import token, trust_tokens
+from wire import Stream, WebSocket
+
+sys.path.append(str(pathlib.Path(__file__).parent.parent / "authentication"))
+
+from secured import Authority
+from servers import Service, password
+
+
+class OnOneNode(unittest.TestCase):
+    @classmethod
+    def start(cls, *settings):
+        cls.cluster = cls.enterClassContext(MqttCluster(*settings, nodes=1))
+        cls.node, cls.api = cls.cluster.nodes[0], cls.cluster.management()
+
+    def setUp(self):
+        self.t = self.enterContext(Scope(self._testMethodName, V5, self.cluster.ports(), self.cluster.ports("http/web-mqtt")))
+        self.addCleanup(self.api.close)
+
+    def assert_closed(self, client, *reasons):
+        """MQTT 5 clients must first receive an error with one of these reasons."""
+        found = [(packet.kind, packet.reason or packet.reasons[0]) for packet in client.until_closed()]
+        self.assertTrue(all(reason in reasons or (kind, reason) == (Kind.SUBACK, 0x80) for kind, reason in found), found)
+        self.assertTrue(found or client.version == V3)
+
+    def metric(self, name):
+        return sum(map(float, re.findall(rf"^{name}\S* (\S+)", self.node.text("/metrics"), re.MULTILINE)))
+
+    def restrict(self, user, write, read):
+        self.api.add_user(user, ".*")
+        self.api.http("PUT", f"/api/topic-permissions/%2F/{user}", {"exchange": "amq.topic", "write": write, "read": read})
+        return user, user
+
+
+class Server(OnOneNode):
+    @classmethod
+    def setUpClass(cls):
+        directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.authority, cls.service = Authority(directory), cls.enterClassContext(Service())
+        certificate, key = cls.authority.sign("node", "/CN=node")
+        cls.start('mqtt.tls-listen="127.0.0.1:0"', 'web-mqtt.tls-listen="127.0.0.1:0"', f"tls.certificate={certificate}", f"tls.key={key}",
+                  f"tls.authorities={cls.authority.certificate}", "tls.client-certificates=required", "tls.login-from=common-name",
+                  "mqtt.certificate-login=true", 'web-mqtt.origins=["https://app.example"]', 'mqtt.max-packet-size="1MiB"',
+                  'mqtt.max-connect-size="2KiB"', 'mqtt.max-retained-size="4KiB"', "mqtt.max-subscriptions=3", "mqtt.receive-maximum=4",
+                  "mqtt.prefetch=5", 'mqtt.max-session-expiry="1h"', 'mqtt.subscriber-buffer="64KiB"', trust_tokens(directory),
+                  'auth.backends=["internal", "oauth", "http"]',
+                  *(f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource", "topic")))
+
+    def test_connack_announces_the_limits(self):
+        found = self.t.session(session_expiry=2**32 - 1).connack
+        names = ("maximum_packet_size", "receive_maximum", "session_expiry", "topic_alias_maximum")
+        self.assertEqual([found.get(name) for name in names], [2**20, 4, 3600, 16])
+
+    def test_limits_of_one_client(self):
+        client = self.t.open()
+        client.write(b"\x10" + packets.varint(2048))
+        client.until_closed()
+        for version, rejected in ((V3, 0x80), (V5, 0x97)):
+            client = self.t.connect(version=version)
+            self.assertEqual(client.try_subscribe(dict(zip("abcd", (0, 1, 1, 0)))), [0, 1, 1, rejected])
+            client.subscribe("a").unsubscribe("b")
+            client.subscribe("d")
+        client = self.t.connect()
+        for _ in range(4):
+            client.expect(Kind.PUBREC, client.send(self.t.topic, qos=2))
+        client.send(self.t.topic, qos=2)
+        self.assert_closed(client, 0x93)
+
+    def test_prefetch_limits_deliveries(self):
+        client, publisher = self.t.connect(version=V3).subscribe(self.t.topic), self.t.connect()
+        client.requested["receive_maximum"] = 5
+        for _ in range(12):
+            publisher.publish(self.t.topic)
+        client.ping()
+        client.take(12)
+
+    def test_the_retained_limit_rejects_until_space_is_freed(self):
+        t, payload = self.t, bytes(2500)
+        client, old = t.connect(), t.connect(version=V3)
+        for _ in range(2):
+            client.publish(f"{t.name}/first", payload, retain=True)
+        subscriber = t.subscriber(2)
+        for qos in (1, 2):
+            self.assertEqual(client.try_publish(t.topic, payload, qos, retain=True, id=1), 0x97)
+        old.send(t.topic, payload, 1, retain=True)
+        self.assert_closed(old)
+        client.publish(f"{t.name}/first", retain=True)
+        # After a failed PUBREC, the identifier stands for a new message.
+        client.publish(t.topic, payload + b"!", 2, retain=True, id=1)
+        self.assertEqual(subscriber.payloads(1), [payload + b"!"])
+        client.publish(t.topic, retain=True)
+
+    def test_a_full_queue_is_never_acknowledged(self):
+        channel = self.api.channel()
+        channel.queue_declare("full", durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})
+        channel.queue_bind("full", "amq.topic", "full")
+        self.assertEqual([self.t.connect().try_publish("full", qos=qos) for qos in (1, 2)], [0x83, 0x83])
+        old = self.t.connect(version=V3)
+        old.send("full", qos=1)
+        self.assert_closed(old)
+
+    def test_a_slow_qos_0_subscriber_loses_messages_and_delays_nobody(self):
+        slow, publisher, payload = self.t.subscriber(0), self.t.connect(), bytes(50_000)
+        before = self.metric("warren_mqtt_direct_dropped_total")
+
+        def has_dropped():
+            for _ in range(40):
+                publisher.publish(self.t.topic, payload)
+            return self.metric("warren_mqtt_direct_dropped_total") > before
+
+        eventually("dropped", has_dropped)
+        slow.ping()
+        self.assertEqual({message.payload for message in slow.inbox}, {payload})
+
+    def test_logins_select_the_user_and_the_virtual_host(self):
+        t = self.t
+        self.api.http("PUT", "/api/vhosts/plant")
+        self.api.http("PUT", "/api/permissions/plant/guest", dict.fromkeys(("configure", "write", "read"), ".*"))
+        self.api.add_user("a:b", ".*")
+        inside, outside = (t.connect("same", login=login).subscribe(t.topic) for login in (("plant:guest", "guest"), ()))
+        inside.publish(t.topic, b"inside", retain=True)
+        self.assertEqual(inside.payloads(1), [b"inside"])
+        scopes = "rabbitmq.read:*/* rabbitmq.write:*/* rabbitmq.configure:*/*"
+        others = [t.connect(login=login).subscribe(t.topic) for login in (("a:b", "a:b"), ("", token("app", scopes)))]
+        t.assert_drained(outside, *others)
+        for version, reasons in ((V3, [4, 4, 5]), (V5, [0x86, 0x86, 0x87])):
+            logins = (("guest", "wrong"), ("guest",), ("plant:a:b", "a:b"))
+            self.assertEqual([t.login(t.open(version), login=login).reason for login in logins], reasons)
+
+    def test_tls_with_a_certificate_login(self):
+        self.api.add_user("device", ".*")
+        context = ssl.create_default_context(cafile=self.authority.certificate)
+        context.load_cert_chain(*self.authority.sign("device", "/CN=device"))
+        streams = (Stream(self.cluster.port(self.node, "mqtt/ssl"), context),
+                   WebSocket(self.cluster.port(self.node, "https/web-mqtt"), context, Sec_WebSocket_Protocol="mqtt"))
+        secure, web = (self.t.connect(over=self.t.adopt(stream), login=()) for stream in streams)
+        web.subscribe(self.t.topic)
+        for _ in range(8):
+            secure.publish(self.t.topic, bytes(1_000_000))
+        self.assertEqual(web.payloads(8), [bytes(1_000_000)] * 8)
+        eventually("listed", lambda: [it["user"] for it in self.node.get("/api/connections")].count("device") == 2)
+
+    def test_only_listed_origins_may_connect(self):
+        for origin, status in (("https://app.example", 101), ("https://other.example", 403)):
+            with contextlib.closing(WebSocket(self.cluster.port(self.node, "http/web-mqtt"), Origin=origin)) as stream:
+                self.assertEqual(stream.status, status)
+
+    def test_topic_permissions_use_the_client_id(self):
+        t, login = self.t, self.restrict("sensor", r"^up\.{client_id}$", r"^down\.{client_id}\.")
+        own, watcher = f"{t.name}-a", t.connect().subscribe("up/#")
+        for version in (V3, V5):
+            for data in (packets.publish(version, "up/other", b"forbidden", 1, True), packets.publish(version, "up/other", b"forbidden"),
+                         *(packets.subscribe(version, {text: qos}) for text in ("down/+/x", "$share/g/down/#") for qos in (0, 1))):
+                client = t.connect("a", version, login=login)
+                client.write(data)
+                self.assert_closed(client, 0x87)
+            self.assertIn(t.login(t.open(version), "a", login=login, will={"topic": "up/other", "payload": b""}).reason, (5, 0x87))
+        for client_id, level in (("+", "+"), ("*", "+"), (".*", "other")):
+            client = t.open()
+            client.login(client_id, login=login)
+            client.write(packets.subscribe(V5, {f"down/{level}/x": 0}))
+            self.assert_closed(client, 0x87)
+        client = t.connect("a", login=login, will={"topic": f"up/{own}", "payload": b"will"}).subscribe(f"down/{own}/#")
+        client.publish(f"up/{own}", b"allowed")
+        client.close()
+        self.assertEqual(watcher.payloads(2), [b"allowed", b"will"])
+        t.assert_drained(t.connect().subscribe("up/#"), topic="up/last")
+
+    def test_a_session_belongs_to_its_user_and_follows_the_permissions(self):
+        t, login = self.t, self.restrict("owner", ".*", ".*")
+        self.api.add_user("intruder", "^amq")
+        owner = t.session(login=login).subscribe("secret").subscribe(t.topic)
+        self.assertEqual(t.login(t.open(), "session", login=("intruder", "intruder"), clean=False).reason, 0x87)
+        t.assert_drained(owner)
+        owner.disconnect()
+        self.restrict("owner", ".*", "topic$")
+        owner = t.session(login=login, present=True)
+        t.connect().publish("secret", b"revoked")
+        t.assert_drained(owner)
+
+    def test_an_http_backend_decides_each_step(self):
+        t, login = self.t, ("web", password("web"))
+        client = t.session(login=login, will={"topic": t.topic, "payload": b"will"}).subscribe(t.topic, 2).subscribe("$share/g/remote")
+        for topic in (t.topic, "remote"):
+            client.publish(topic, b"allowed", 2)
+            self.assertEqual(client.payloads(1), [b"allowed"])
+        self.assertIn(f"{t.name}-session", [request.get("variable_map.client_id") for request in self.service.requests])
+        watcher = t.subscriber()
+        for data in (packets.publish(V5, "forbidden", qos=1), packets.subscribe(V5, {"forbidden": 0})):
+            client.write(data)
+            self.assert_closed(client, 0x87)
+            client = t.connect(login=login)
+        self.assertEqual(watcher.payloads(1), [b"will"])
+
+    def test_amqp_clients_exchange_messages_with_devices(self):
+        channel, t = self.api.channel(), self.t
+        channel.queue_declare("readings", durable=True)
+        channel.queue_bind("readings", "amq.topic", "readings.*")
+        t.connect().publish("readings/hall", b"21", 2)
+        method, properties, body = channel.basic_get("readings")
+        self.assertEqual((method.routing_key, properties.delivery_mode, body), ("readings.hall", 2, b"21"))
+        subscribers = [t.connect().subscribe("commands/+", qos) for qos in (0, 2)]
+        channel.basic_publish("amq.topic", "commands.hall", b"off", pika.BasicProperties(delivery_mode=2))
+        self.assertEqual([(it.topic, it.qos, it.payload) for it in (client.receive() for client in subscribers)],
+                         [("commands/hall", qos, b"off") for qos in (0, 1)])
+
+    def test_connections_are_limited_counted_and_closed(self):
+        self.api.add_user("few", ".*")
+        self.api.http("PUT", "/api/user-limits/few/max-connections", {"value": 1})
+        before, watcher = self.metric('rabbitmq_global_messages_received_total{protocol="mqtt'), self.t.subscriber()
+        client = self.t.connect(login=("few", "few"), will={"topic": self.t.topic, "payload": b"will"})
+        self.assertGreaterEqual(self.t.login(self.t.open(), login=("few", "few")).reason, 0x80)
+        client.publish("counted")
+        eventually("counted", lambda: self.metric('rabbitmq_global_messages_received_total{protocol="mqtt') == before + 1)
+        self.api.http("DELETE", "/api/connections/username/few")
+        self.assert_closed(client, 0x98)
+        self.assertEqual(watcher.payloads(1), [b"will"])
+
+    def test_ended_sessions_leave_no_queues(self):
+        t = self.t
+
+        def queues():
+            return [it["name"] for it in self.node.get("/api/queues") if t.name in urllib.parse.unquote(it["name"])]
+
+        t.subscriber(0)
+        self.assertEqual(queues(), [])
+        clients = [t.subscriber(1), t.session(session_expiry=1).subscribe(t.topic).subscribe(f"$share/g/{t.topic}")]
+        eventually("declared", lambda: len(queues()) == 3)
+        for client in clients:
+            client.close()
+        eventually("deleted", lambda: not queues())
+
+
+class Configured(OnOneNode):
+    @classmethod
+    def setUpClass(cls):
+        cls.start("mqtt.allow-anonymous=false", "mqtt.disconnect-on-unauthorized=false", 'mqtt.exchange="devices"')
+        cls.api.channel().exchange_declare("devices", "topic", durable=True)
+
+    def test_anonymous_clients_are_rejected(self):
+        self.assertIn(self.t.open().login("anonymous").reason, (0x86, 0x87))
+
+    def test_forbidden_requests_get_error_codes(self):
+        self.api.add_user("idle", "^$")
+        client = self.t.connect(login=("idle", "idle"))
+        self.assertEqual([client.try_publish("a", qos=qos) for qos in (0, 1, 2)], [0, 0x87, 0x87])
+        self.assertEqual(client.try_subscribe({"a": 0, "b": 1}), [0x87, 0x87])
+        old = self.t.connect(version=V3, login=("idle", "idle"))
+        self.assertEqual(old.try_subscribe({"a": 0}), [0x80])
+        old.send("a", qos=1)
+        self.assert_closed(old)
+
+    def test_a_restart_keeps_sessions_and_retained_messages(self):
+        t = self.t
+        client, publisher = t.session().subscribe(t.topic, 2), t.session("publisher")
+        publisher.expect(Kind.PUBREC, publisher.send(t.topic, b"once", 2, id=7, retain=True))
+        client.ack(Kind.PUBREC, id := client.next().id)
+        client.expect(Kind.PUBREL, id)
+        self.api.channel().basic_publish("devices", t.topic.replace("/", "."), b"waiting", pika.BasicProperties(delivery_mode=2))
+        self.node.stop()
+        self.assertEqual(client.until_closed()[-1].reason, 0x8B)
+        self.cluster.run(self.node)
+        t = self.enterContext(Scope(t.name, V5, self.cluster.ports()))
+        publisher, client = t.session("publisher", present=True), t.session(present=True)
+        publisher.publish(t.topic, b"once", 2, id=7, dup=True)
+        client.expect(Kind.PUBREL, id)
+        client.ack(Kind.PUBCOMP, id)
+        self.assertEqual(client.payloads(1), [b"waiting"])
+        self.assertEqual(t.subscriber().payloads(1), [b"once"])
+        t.assert_drained(client, qos=2)
+
+
+class Alarmed(OnOneNode):
+    @classmethod
+    def setUpClass(cls):
+        cls.start('alarms.disk-free-limit="1000000GiB"', "mqtt.proxy-protocol=true")
+
+    def test_an_alarm_blocks_publishers_but_not_subscribers_behind_a_proxy(self):
+        def states():
+            return sorted((row["peer_port"], row["state"]) for row in self.node.get("/api/connections"))
+
+        publisher, subscriber = self.t.open(), self.t.open()
+        for port, client in enumerate((publisher, subscriber), 1):
+            client.write(b"PROXY TCP4 127.0.0.1 127.0.0.1 %d 1883\r\n" % port)
+            self.t.connect(over=client).subscribe(self.t.topic)
+        eventually("alarmed", lambda: states() == [(1, "blocking"), (2, "blocking")])
+        publisher.send(self.t.topic, qos=1)
+        eventually("blocked", lambda: states() == [(1, "blocked"), (2, "blocking")])
+        subscriber.unsubscribe(self.t.topic)
+        self.assertEqual(subscriber.inbox, [])
