@@ -252,6 +252,7 @@ async fn serve(
     let amqp = Amqp10Server::handler(&registry, settings::amqp10(config), amqp);
     let client_layer = Clients::new(Arc::clone(&node) as Arc<dyn Broker>, registry, client_settings);
     let tasks = Tasks::default();
+    let mqtt = services::mqtt(&node, Arc::clone(&client_layer));
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
     let api = warren_http::Server::new(
@@ -338,6 +339,7 @@ async fn serve(
     tasks.spawn(clients::report_usage(Arc::clone(&node)));
     tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
     tasks.spawn(clients::redirect_links(Arc::clone(&node)));
+    tasks.spawn(mqtt.clone().run());
     let closing = CancellationToken::new();
     let links_stop = CancellationToken::new();
     let local =

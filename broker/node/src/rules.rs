@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::operations::queue_selector;
-use warren_catalog::{Arguments, Queue, State, Value, history, standby, streams};
+use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, standby, streams};
 use warren_policy::{DelayedRetry, Limits, measure};
 use warren_queue::partition::Partition;
 use warren_queue::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Retry, Rules};
@@ -25,6 +25,11 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), ..Rules::default() };
+    if queue.is_mqtt_state_stream() {
+        // No policy may limit its age or size.
+        let compaction = Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, min_lag: 0 });
+        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, compaction, ..common });
+    }
     if queue.is_history() {
         let history_length = Some(history::length(&queue.arguments));
         return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, ..common });

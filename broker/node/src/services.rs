@@ -5,11 +5,21 @@ use std::sync::Arc;
 use warren_backup::Backups;
 use warren_clients::Clients;
 use warren_http::Services;
+use warren_membership::clock;
 use warren_metrics::Metrics;
+use warren_mqtt_state::{MqttState, Settings};
 use warren_standby::Standby;
 
 use crate::handle::Node;
 use crate::tasks::Tasks;
+
+/// Creates the service for MQTT's state. The caller runs it once the node has joined its cluster.
+pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
+    let (config, lease) = (&node.config.mqtt, node.membership.lease());
+    let settings = Settings { exchange: config.exchange.clone(), max_retained_size: config.max_retained_size.get() };
+    let has_lease = Box::new(move || lease.borrow().micros_since(clock::now()) > 0);
+    MqttState::new(node.clone(), clients, settings, has_lease)
+}
 
 /// Creates the services, and starts their background work in `tasks`.
 pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, tasks: &Tasks) -> Services {

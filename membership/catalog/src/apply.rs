@@ -92,6 +92,9 @@ impl State {
             Command::DeclareCoordinatorStream { vhost, process, live } => {
                 self.declare_coordinator_stream(vhost, (*process, live), changes)
             }
+            Command::DeclareMqttStateStream { vhost, process, live } => {
+                self.declare_mqtt_state_stream(vhost, (*process, live), changes)
+            }
         }
     }
 

@@ -474,6 +474,15 @@ pub enum Command {
         /// The processes that the proposer considers alive, itself included.
         live: Vec<Process>,
     },
+    /// Creates the MQTT state stream of a vhost, unless it exists. Since version 8.
+    DeclareMqttStateStream {
+        /// The vhost.
+        vhost: String,
+        /// The proposer.
+        process: Process,
+        /// The processes that the proposer considers alive, itself included.
+        live: Vec<Process>,
+    },
 }
 
 /// The outcome of a command that was accepted.

@@ -49,6 +49,7 @@ pub mod history;
 mod invariants;
 pub mod kinds;
 pub mod limits;
+pub mod mqtt;
 mod node_names;
 pub mod nodes;
 pub mod parameters;

@@ -45,7 +45,7 @@ pub struct Exchange {
     /// The exchanges that have a binding to this one.
     pub bound_to: BTreeSet<String>,
     /// The hidden queue in which a delayed-message exchange keeps messages until they are due, or a
-    /// recent-history exchange its latest messages.
+    /// recent-history exchange its latest messages. MQTT's state stream is one too.
     pub waiting_room: Option<QueueId>,
 }
 
@@ -117,7 +117,7 @@ pub(super) fn is_reserved(name: &str) -> bool {
 }
 
 impl Exchange {
-    fn new(kind: ExchangeKind) -> Self {
+    pub(super) fn new(kind: ExchangeKind) -> Self {
         Self {
             kind,
             durable: true,

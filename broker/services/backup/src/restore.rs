@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use warren_broker::alarm;
 use warren_broker::backup::{Record, Saved, decode, take};
 use warren_broker::local_channel::{LocalChannel, Outcome};
-use warren_broker::ports::Broker;
-use warren_catalog::State;
+use warren_broker::ports::{Broker, ProposalError};
+use warren_broker::{alarm, events};
+use warren_catalog::mqtt::STATE_STREAM;
+use warren_catalog::{Command, State};
 use warren_convert::amqp091::{delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
@@ -34,9 +35,12 @@ struct Target {
     is_room: bool,
 }
 
-/// Finds a queue. Delay queues have the names that `warren queues` shows.
+/// Finds a queue. Hidden queues have the names that `warren queues` shows.
 #[must_use]
 pub fn find_queue(catalog: &State, vhost: &str, name: &str) -> Option<QueueId> {
+    if name == STATE_STREAM {
+        return catalog.mqtt_state_stream(vhost);
+    }
     let room = || catalog.exchange(vhost, name.split_once(':')?.1).ok()?.waiting_room;
     catalog.queue_named(vhost, name).map(|(id, _)| id).ok().or_else(room)
 }
@@ -97,6 +101,14 @@ impl Backups {
     /// The queue does not exist, or its leader is unavailable.
     pub async fn restore(&self, request: &RestoreRequest, peers: &dyn Peers) -> Result<Restore, BackupError> {
         let name = || request.name.clone();
+        if request.name == STATE_STREAM && self.cluster.catalog().reads_format_3() {
+            // Definitions do not contain it.
+            let (vhost, process, live) = (request.vhost.clone(), self.cluster.process(), self.cluster.live());
+            let declared = self.cluster.propose(events::BROKER, Command::DeclareMqttStateStream { vhost, process, live });
+            if let Err(ProposalError::Unavailable(_)) = declared.await {
+                return Err(BackupError::NoLeader(name()));
+            }
+        }
         let target = request.target(&self.cluster.catalog())?;
         let leaders: Option<BTreeSet<NodeId>> = {
             let catalog = self.cluster.catalog();

@@ -67,6 +67,7 @@ fn key(command: &Command, own_policies: bool) -> Option<Key> {
         Command::LimitVhost { name, .. } => (9, encode(name)),
         Command::LimitUser { name, .. } => (10, encode(name)),
         Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => (11, encode(&(vhost, name))),
+        Command::DeclareMqttStateStream { vhost, .. } => (12, encode(vhost)),
         _ => return None,
     };
     Some((rank, name.ok()?))
@@ -107,6 +108,11 @@ fn describe(catalog: &State) -> Vec<Command> {
     for (vhost, known) in catalog.vhosts() {
         all.push(Command::PutVhost { name: vhost.to_owned() });
         all.push(Command::LimitVhost { name: vhost.to_owned(), limits: known.limits });
+        all.extend(catalog.mqtt_state_stream(vhost).map(|_| Command::DeclareMqttStateStream {
+            vhost: vhost.to_owned(),
+            process: NO_OWNER.process,
+            live: Vec::new(),
+        }));
         let declared = known.exchanges.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("amq."));
         all.extend(declared.map(|(name, exchange)| {
             Command::DeclareExchange(DeclareExchange {
@@ -171,6 +177,9 @@ fn removal(catalog: &State, definition: Command) -> Option<Command> {
         Command::DeclareQueue(DeclareQueue { vhost, name, .. })
         | Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => {
             Command::DeleteQueue { queue: catalog.queue_named(&vhost, &name).ok()?.0, compared: None }
+        }
+        Command::DeclareMqttStateStream { vhost, .. } => {
+            Command::DeleteQueue { queue: catalog.mqtt_state_stream(&vhost)?, compared: None }
         }
         Command::Bind(bind) => Command::Unbind(bind),
         Command::SetParameter { key, .. } => Command::ClearParameter { key },

@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 use warren_broker::backup::{Note, Record, decode, take};
-use warren_catalog::{Command, PartitionCommand, State};
+use warren_catalog::{Command, PartitionCommand, Queue, State};
 use warren_definitions::arguments::to_json;
 use warren_http_client::encode;
 use warren_http_client::model::Restored;
@@ -39,12 +39,17 @@ pub(crate) async fn delete(pair: Pair<'_>, queues: Vec<QueueId>) -> Result<(), S
     let deletion = |queue| {
         let catalog = pair.service.cluster.catalog();
         let known = catalog.queue(queue)?;
-        Some(match known.waiting_room_of.clone().filter(|_| !known.is_coordinator_stream()) {
+        Some(match known.waiting_room_of.clone().filter(|_| !is_brokers_own(known)) {
             Some(name) => Command::DeleteExchange { vhost: known.vhost.clone(), name, if_unused: false },
             None => Command::DeleteQueue { queue, compared: None },
         })
     };
     propose(pair, queues.into_iter().filter_map(deletion).collect()).await
+}
+
+/// Whether it is a stream with the broker's own state, whose old records would overwrite newer ones at the other site.
+fn is_brokers_own(queue: &Queue) -> bool {
+    queue.is_coordinator_stream() || queue.is_mqtt_state_stream()
 }
 
 /// A queue that is handed over.
@@ -60,7 +65,7 @@ struct Leftover {
 impl Leftover {
     fn of(catalog: &State, id: QueueId) -> Option<Self> {
         let queue = catalog.queue(id).filter(|queue| queue.durable && queue.exclusive.is_none())?;
-        if queue.is_coordinator_stream() {
+        if is_brokers_own(queue) {
             return None;
         }
         let vhost = &queue.vhost;

@@ -7,6 +7,7 @@ mod deduplication;
 mod deletion;
 mod groups;
 mod handover;
+mod mqtt;
 mod nodes;
 mod parameters;
 mod partitions;

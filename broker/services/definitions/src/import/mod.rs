@@ -358,6 +358,9 @@ pub fn refresh(cluster: &dyn Cluster, command: Command) -> Command {
         Command::Partitions(PartitionCommand::Add { vhost, name, count, .. }) => {
             Command::Partitions(PartitionCommand::Add { vhost, name, count, live: cluster.live() })
         }
+        Command::DeclareMqttStateStream { vhost, .. } => {
+            Command::DeclareMqttStateStream { vhost, process: owner.process, live: cluster.live() }
+        }
         Command::ApplyPolicies { policies, .. } => {
             Command::ApplyPolicies { revision: cluster.catalog().policies().revision() + 1, policies }
         }

@@ -1,0 +1,50 @@
+//! The pure state machine that every node applies the state stream to. Times are milliseconds since 1970, on the clock of
+//! the stream's leader.
+
+mod connection;
+mod retained;
+mod sessions;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
+
+use std::sync::Arc;
+
+pub use connection::Eviction;
+pub(crate) use connection::{Connection, DueWill, Standing, Step};
+pub use retained::Retained;
+use retained::RetainedMessages;
+use sessions::Sessions;
+
+use crate::record::{Key, Record};
+
+/// The state of one virtual host.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) sessions: Sessions,
+    pub(crate) retained: RetainedMessages,
+}
+
+impl State {
+    /// Applies the record at an offset. Returns the client ID whose connections have changed.
+    pub(crate) fn apply(&mut self, offset: u64, time: u64, record: Record) -> Option<Arc<str>> {
+        let key = record.key();
+        match record {
+            Record::Opened(id, opened) => return self.sessions.open(Connection::new(id, offset, time, opened)),
+            Record::Ended(id, ended) => return self.sessions.update(id, key, |it| it.ended = Some((time, ended))),
+            Record::Swept(id, swept) => return self.sessions.update(id, key, |it| it.swept = Some(swept)),
+            Record::Deleted(Key::Opened(id)) => return self.sessions.remove(id),
+            Record::Deleted(Key::Ended(_) | Key::Swept(_)) => self.sessions.forget_orphan(&key),
+            Record::Retained(_, encoded) => self.retained.insert(None, time, encoded),
+            Record::Expiring(id, encoded) => self.retained.insert(Some(id), time, encoded),
+            Record::Deleted(Key::Retained(topic)) => self.retained.remove(&topic),
+            Record::Deleted(Key::Expiring(id)) => self.retained.remove_expiring(id),
+        }
+        None
+    }
+
+    /// The deletions of records that have no effect any more.
+    pub(crate) fn garbage(&self, now: u64) -> impl Iterator<Item = Record> {
+        self.sessions.orphans().cloned().chain(self.retained.obsolete(now).map(Key::Expiring)).map(Record::Deleted)
+    }
+}
