@@ -256,7 +256,7 @@ async fn serve(
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
     let api = warren_http::Server::new(
-        services::start(&node, Arc::clone(&client_layer), &tasks),
+        services::start(&node, Arc::clone(&client_layer), mqtt.clone(), &tasks),
         settings::http(config, &database),
         trust.clone(),
     );

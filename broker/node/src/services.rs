@@ -22,9 +22,10 @@ pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
 }
 
 /// Creates the services, and starts their background work in `tasks`.
-pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, tasks: &Tasks) -> Services {
+pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, mqtt: MqttState, tasks: &Tasks) -> Services {
     let shards = Arc::new(node.shards.clone());
-    let metrics = Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)));
+    let metrics =
+        Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)).with_mqtt(mqtt.clone()));
     let standby = Standby::new(node.clone(), shards.clone(), node.clone());
     tasks.spawn({
         let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
@@ -43,5 +44,6 @@ pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, tasks: &Tasks) -> S
         metrics,
         backups: Backups::new(node.clone(), node.clone()),
         standby,
+        mqtt,
     }
 }

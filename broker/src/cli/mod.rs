@@ -19,6 +19,7 @@ mod limit;
 mod list;
 mod manual;
 mod migrate;
+mod mqtt;
 mod node;
 mod output;
 mod parameters;
@@ -85,6 +86,8 @@ enum Command {
     SuperStreams(super_streams::Args),
     /// Show the offsets and lag of the consumer groups of streams, or reset or delete them.
     Groups(groups::Args),
+    /// List or delete MQTT sessions, subscriptions and retained messages.
+    Mqtt(mqtt::Args),
     /// List, cancel or reschedule the messages in a delayed-message exchange.
     Scheduled(scheduled::Args),
     /// Show the path of a message through traced queues.
@@ -187,6 +190,7 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
         Command::List(args) => list::run(args),
         Command::SuperStreams(args) => super_streams::run(args),
         Command::Groups(args) => groups::run(args),
+        Command::Mqtt(args) => mqtt::run(args),
         Command::Scheduled(args) => scheduled::run(args),
         Command::Trace(args) => trace::run(args),
         Command::Disconnect(args) => disconnect::run(args),

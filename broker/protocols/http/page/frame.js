@@ -29,6 +29,7 @@ const menu = () => [
       ['Channels', 'channels', ['channel']],
       ['Consumers', 'consumers', []],
       ['Consumer groups', 'groups', ['group']],
+      ['MQTT', 'mqtt', []],
       ['Message trace', 'message', []],
     ],
   ],

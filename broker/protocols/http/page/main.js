@@ -33,6 +33,7 @@ const VIEWS = {
   consumers: 'consumers',
   groups: 'groups',
   group: 'group',
+  mqtt: 'mqtt',
   cluster: 'cluster',
   node: 'node',
   timeline: 'timeline',

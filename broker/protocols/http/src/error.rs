@@ -18,6 +18,7 @@ use warren_consumer_groups::GroupError;
 use warren_definitions::policies::ChangeError;
 use warren_definitions::{ImportError, InputError};
 use warren_http_client::model::ErrorBody;
+use warren_mqtt_state::StateError;
 use warren_service::NotServing;
 use warren_standby::StandbyError;
 
@@ -218,6 +219,18 @@ impl From<GroupError> for ApiError {
             E::Stream(_, StreamError::AccessRefused(text)) => OperationError::AccessRefused(text).into(),
             E::Stream(_, StreamError::Unavailable | StreamError::Unsupported) => Self::unavailable(reason),
             E::Stream(..) | E::PartitionWithoutTopic => Self::bad_request(reason),
+        }
+    }
+}
+
+impl From<StateError> for ApiError {
+    fn from(error: StateError) -> Self {
+        let reason = error.to_string();
+        match error {
+            StateError::NotAuthorized(text) => OperationError::AccessRefused(text).into(),
+            StateError::NotFound(_) => Self::not_found(reason),
+            StateError::Invalid(_) | StateError::RetainedLimit(_) => Self::bad_request(reason),
+            StateError::Unavailable(_) => Self::unavailable(reason),
         }
     }
 }

@@ -13,6 +13,7 @@ use warren_config::{Dialect, Network};
 use warren_http_client::model::LocalQueues;
 use warren_links::Links;
 use warren_metrics::Metrics;
+use warren_mqtt_state::MqttState;
 use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, Cluster, Queues};
 use warren_standby::Standby;
@@ -44,6 +45,8 @@ pub struct Services {
     pub backups: Backups,
     /// Standby replication.
     pub standby: Standby,
+    /// MQTT's sessions and retained messages.
+    pub mqtt: MqttState,
 }
 
 /// The functions of a node that only the API uses.
@@ -103,6 +106,7 @@ pub(crate) struct Api {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) backups: Backups,
     pub(crate) standby: Standby,
+    pub(crate) mqtt: MqttState,
     pub(crate) settings: Arc<Settings>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) listings: Arc<Listings>,
@@ -113,7 +117,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(services: Services, settings: Settings, trust: Trust) -> Self {
-        let Services { cluster, control, queues, clients, links, metrics, backups, standby } = services;
+        let Services { cluster, control, queues, clients, links, metrics, backups, standby, mqtt } = services;
         Self {
             peers: Arc::new(Peers::new(Arc::clone(&cluster), trust)),
             cluster,
@@ -124,6 +128,7 @@ impl Api {
             metrics,
             backups,
             standby,
+            mqtt,
             settings: Arc::new(settings),
             listings: Arc::default(),
             rates: Arc::default(),

@@ -104,7 +104,8 @@ impl Backups {
         if request.name == STATE_STREAM && self.cluster.catalog().reads_format_3() {
             // Definitions do not contain it.
             let (vhost, process, live) = (request.vhost.clone(), self.cluster.process(), self.cluster.live());
-            let declared = self.cluster.propose(events::BROKER, Command::DeclareMqttStateStream { vhost, process, live });
+            let declared =
+                self.cluster.propose(events::BROKER, Command::DeclareMqttStateStream { vhost, process, live });
             if let Err(ProposalError::Unavailable(_)) = declared.await {
                 return Err(BackupError::NoLeader(name()));
             }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use warren_clients::Registry;
 use warren_membership::Membership;
+use warren_mqtt_state::MqttState;
 use warren_service::{Cluster, Queues};
 
 pub use prometheus::Scope;
@@ -22,6 +23,7 @@ pub struct Metrics {
     cluster: Arc<dyn Cluster>,
     queues: Arc<dyn Queues>,
     registry: Arc<Registry>,
+    mqtt: Option<MqttState>,
     /// Rates and history of the node and of the queues that it leads.
     pub sampler: Sampler,
     /// Recent events in the cluster.
@@ -32,7 +34,13 @@ impl Metrics {
     /// Creates the service. It has no samples until [`Metrics::run`] or [`Metrics::sample`] is called.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, queues: Arc<dyn Queues>, registry: Arc<Registry>) -> Self {
-        Self { cluster, queues, registry, sampler: Sampler::default(), timeline: Timeline::default() }
+        Self { cluster, queues, registry, mqtt: None, sampler: Sampler::default(), timeline: Timeline::default() }
+    }
+
+    /// Adds the metrics of MQTT.
+    #[must_use]
+    pub fn with_mqtt(self, mqtt: MqttState) -> Self {
+        Self { mqtt: Some(mqtt), ..self }
     }
 
     /// Takes one sample of the node and its queues.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::time::timeout;
+use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
 use warren_catalog::{Bind, Command, DestinationName, Owner, State, Verb};
 use warren_http_client::model::{MqttRetained, MqttSession, MqttSubscription};
@@ -36,8 +37,8 @@ impl Owners {
 
     /// The sessions of this user.
     #[must_use]
-    pub fn only(access: &Access) -> Self {
-        Self(User::of(access.principal()))
+    pub fn only(principal: &Principal) -> Self {
+        Self(User::of(principal))
     }
 
     /// An operator's deletion in progress has no user, and is never shown.
@@ -83,7 +84,8 @@ fn no_session(vhost: &str, client_id: &str) -> StateError {
 }
 
 fn check_filter(filter: &str) -> Result<(), StateError> {
-    topic::check_filter(filter).map_err(|error| StateError::Invalid(format!("invalid topic filter '{filter}': {error}")))
+    topic::check_filter(filter)
+        .map_err(|error| StateError::Invalid(format!("invalid topic filter '{filter}': {error}")))
 }
 
 impl MqttState {
@@ -101,7 +103,8 @@ impl MqttState {
 
     /// The follower of a virtual host that has this session.
     async fn with_session(&self, vhost: &str, client_id: &str, owners: &Owners) -> Result<Arc<Follower>, StateError> {
-        let has_session = |it: &Arc<Follower>| it.state.read().sessions.get(client_id).is_some_and(|it| owners.includes(it));
+        let has_session =
+            |it: &Arc<Follower>| it.state.read().sessions.get(client_id).is_some_and(|it| owners.includes(it));
         self.recent(vhost).await?.filter(has_session).ok_or_else(|| no_session(vhost, client_id))
     }
 
@@ -109,9 +112,15 @@ impl MqttState {
     ///
     /// # Errors
     /// The node has not loaded the state yet.
-    pub async fn sessions(&self, vhost: &str, client_id: Option<&str>, owners: &Owners) -> Result<Vec<MqttSession>, StateError> {
+    pub async fn sessions(
+        &self,
+        vhost: &str,
+        client_id: Option<&str>,
+        owners: &Owners,
+    ) -> Result<Vec<MqttSession>, StateError> {
         let Some(follower) = self.recent(vhost).await? else { return Ok(Vec::new()) };
-        let mut rows = follower.for_sessions(client_id, owners, |catalog, it| Some(session_row(catalog, &follower, it)));
+        let mut rows =
+            follower.for_sessions(client_id, owners, |catalog, it| Some(session_row(catalog, &follower, it)));
         rows.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         Ok(rows)
     }
@@ -130,11 +139,19 @@ impl MqttState {
         Ok(follower.for_sessions(client_id, owners, |catalog, connection| {
             let client_id = &*connection.opened.client_id;
             let queue = find_session_queue(catalog, vhost, client_id);
-            let found = queue.into_iter().flat_map(|queue| subscriptions(catalog, (vhost, &self.node().settings.exchange), queue));
+            let found = queue
+                .into_iter()
+                .flat_map(|queue| subscriptions(catalog, (vhost, &self.node().settings.exchange), queue));
             let rows = found.map(|(_, it)| {
                 let is_shared = it.filter.starts_with("$share/");
                 let queue = Some(if is_shared { group_queue(&it.filter) } else { session_queue(client_id) });
-                MqttSubscription { vhost: vhost.to_owned(), client_id: client_id.to_owned(), name: it.filter, qos: it.qos, queue }
+                MqttSubscription {
+                    vhost: vhost.to_owned(),
+                    client_id: client_id.to_owned(),
+                    name: it.filter,
+                    qos: it.qos,
+                    queue,
+                }
             });
             rows.collect::<Vec<_>>()
         }))
@@ -147,7 +164,13 @@ impl MqttState {
         follower.for_sessions(client_id, owners, |_, connection| {
             let (Id { owner, number }, client_id) = (connection.id, &connection.opened.client_id);
             let slot = (owner == follower.owner).then(|| follower.slots.lock().get(&number).cloned()).flatten();
-            let row = |name| MqttSubscription { vhost: vhost.to_owned(), client_id: client_id.to_string(), name, qos: 0, queue: None };
+            let row = |name| MqttSubscription {
+                vhost: vhost.to_owned(),
+                client_id: client_id.to_string(),
+                name,
+                qos: 0,
+                queue: None,
+            };
             slot.into_iter().flat_map(|slot| slot.direct_filters()).map(row).collect::<Vec<_>>()
         })
     }
@@ -159,7 +182,8 @@ impl MqttState {
     pub async fn delete_session(&self, vhost: &str, client_id: &str, owners: &Owners) -> Result<(), StateError> {
         let follower = self.with_session(vhost, client_id, owners).await?;
         // A takeover with a clean start does all of this, in the right order.
-        let opened = Opened { client_id: client_id.into(), user: None, clean_start: true, session_expiry: 0, will: None };
+        let opened =
+            Opened { client_id: client_id.into(), user: None, clean_start: true, session_expiry: 0, will: None };
         Claim::acquire(follower, opened).await?.end(Ending { publishes_will: false, session_expiry: None }).await;
         Ok(())
     }
@@ -186,11 +210,15 @@ impl MqttState {
                 routing_key: binding.routing_key.clone(),
                 arguments: binding.arguments.clone(),
                 // The queue of a clean session is exclusive to its connection.
-                owner: catalog.queue(queue)?.exclusive.unwrap_or(Owner { process: node.broker.process(), connection: 0 }),
+                owner: catalog
+                    .queue(queue)?
+                    .exclusive
+                    .unwrap_or(Owner { process: node.broker.process(), connection: 0 }),
             })
         };
         let bind = find(&node.broker.catalog());
-        let missing = || StateError::NotFound(format!("subscription '{filter}' with a queue in MQTT session '{client_id}'"));
+        let missing =
+            || StateError::NotFound(format!("subscription '{filter}' with a queue in MQTT session '{client_id}'"));
         node.broker.propose(&access.user, Command::Unbind(bind.ok_or_else(missing)?)).await?;
         Ok(())
     }
@@ -223,7 +251,11 @@ impl MqttState {
             Ok(text) => (text.to_owned(), "string"),
             Err(_) => (STANDARD.encode(payload), "base64"),
         };
-        Ok(MqttRetained { payload: Some(payload), payload_encoding: Some(encoding.to_owned()), ..retained_row(&access.vhost, &message) })
+        Ok(MqttRetained {
+            payload: Some(payload),
+            payload_encoding: Some(encoding.to_owned()),
+            ..retained_row(&access.vhost, &message)
+        })
     }
 
     /// Deletes the retained messages that match a filter, and returns their number. Subscribers are not notified.
@@ -240,7 +272,9 @@ impl MqttState {
         if self.permitted(access, Verb::Write, &found).await.len() < found.len() {
             // The topic is not named, because the user may not be allowed to read it.
             let user = &access.user;
-            return Err(StateError::NotAuthorized(format!("user '{user}' may not write to all topics that match '{filter}'")));
+            return Err(StateError::NotAuthorized(format!(
+                "user '{user}' may not write to all topics that match '{filter}'"
+            )));
         }
         for chunk in found.chunks(BATCH) {
             let deletion = |message: &Arc<Retained>| Record::Deleted(Key::Retained(message.publication().topic.into()));
@@ -256,8 +290,14 @@ impl MqttState {
         Ok(topic.map_or(Ok(()), |topic| access.check_topic(&catalog, verb, exchange, &topic::to_key(topic)))?)
     }
 
-    async fn permitted<'a>(&self, access: &Access, verb: Verb, messages: &'a [Arc<Retained>]) -> Vec<&'a Arc<Retained>> {
-        let is_permitted = |message: &&Arc<Retained>| self.check(access, verb, Some(message.publication().topic)).is_ok();
+    async fn permitted<'a>(
+        &self,
+        access: &Access,
+        verb: Verb,
+        messages: &'a [Arc<Retained>],
+    ) -> Vec<&'a Arc<Retained>> {
+        let is_permitted =
+            |message: &&Arc<Retained>| self.check(access, verb, Some(message.publication().topic)).is_ok();
         access.principal().resolve(|| messages.iter().filter(is_permitted).collect()).await
     }
 
@@ -318,7 +358,8 @@ fn session_row(catalog: &State, follower: &Follower, connection: &Connection) ->
         session_expiry: Some(connection.session_expiry()).filter(|expiry| *expiry != u32::MAX),
         expires_at: connection.expires_at(),
         will_topic: will.map(|will| will.topic.to_owned()),
-        queue: find_session_queue(catalog, &follower.vhost, &opened.client_id).map(|_| session_queue(&opened.client_id)),
+        queue: find_session_queue(catalog, &follower.vhost, &opened.client_id)
+            .map(|_| session_queue(&opened.client_id)),
     }
 }
 

@@ -138,7 +138,8 @@ impl MqttState {
                 Ok::<_, StateError>(Box::new(StoredWill { publication, delay, identity }))
             });
             let user = User::of(access.principal());
-            let opened = Opened { client_id: client_id.into(), user, clean_start, session_expiry, will: will.transpose()? };
+            let opened =
+                Opened { client_id: client_id.into(), user, clean_start, session_expiry, will: will.transpose()? };
             let follower = service.follower_or_create(&access.vhost).await?;
             follower.wait_for(Offset(0)).await?;
             check_ownership(&follower, &access, &opened).await?;
@@ -160,7 +161,8 @@ async fn check_ownership(follower: &Follower, access: &Access, opened: &Opened) 
 
 impl Claim {
     pub(crate) async fn acquire(follower: Arc<Follower>, opened: Opened) -> Result<Self, StateError> {
-        let (id, progress) = (follower.next_id(), Progress { standing: Standing::Waiting, waker: None, direct: BTreeSet::new() });
+        let (id, progress) =
+            (follower.next_id(), Progress { standing: Standing::Waiting, waker: None, direct: BTreeSet::new() });
         let slot = Arc::new(Slot(Mutex::new(progress)));
         // The slot comes first, so that a follower that stops after the check evicts it.
         follower.slots.lock().insert(id.number, Arc::clone(&slot));

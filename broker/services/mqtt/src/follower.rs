@@ -216,7 +216,10 @@ impl Follower {
     }
 
     /// Appends records in the order of the calls. The result is the offset of the first one, if it is known.
-    pub(crate) fn append(&self, records: &[Record]) -> impl Future<Output = Result<Option<Offset>, StreamError>> + use<> {
+    pub(crate) fn append(
+        &self,
+        records: &[Record],
+    ) -> impl Future<Output = Result<Option<Offset>, StreamError>> + use<> {
         self.append_messages(records.iter().map(|record| record.encode(self.owner.lineage, None)).collect())
     }
 

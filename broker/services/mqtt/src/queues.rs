@@ -68,9 +68,11 @@ pub(crate) fn subscriptions<'a>(
     (vhost, exchange): (&str, &str),
     queue: QueueId,
 ) -> impl Iterator<Item = (&'a Binding, Subscription)> + use<'a> {
-    let first = Binding { destination: Destination::Queue(queue), routing_key: String::new(), arguments: Arguments::new() };
+    let first =
+        Binding { destination: Destination::Queue(queue), routing_key: String::new(), arguments: Arguments::new() };
     let bindings = catalog.exchange(vhost, exchange).ok().map(|exchange| exchange.bindings.range(first..));
-    let own = bindings.into_iter().flatten().take_while(move |binding| binding.destination == Destination::Queue(queue));
+    let own =
+        bindings.into_iter().flatten().take_while(move |binding| binding.destination == Destination::Queue(queue));
     own.filter_map(|binding| Some((binding, Subscription::from_arguments(&binding.arguments)?)))
 }
 

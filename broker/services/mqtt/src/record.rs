@@ -148,7 +148,8 @@ impl Record {
             Self::Retained(_, publication) | Self::Expiring(_, publication) => publication.clone(),
             Self::Deleted(_) => Bytes::new(),
         };
-        let (key, lineage) = ((KEY, Value::LongStr(to_bytes(&self.key()))), (LINEAGE, Value::I64(lineage.0.cast_signed())));
+        let (key, lineage) =
+            ((KEY, Value::LongStr(to_bytes(&self.key()))), (LINEAGE, Value::I64(lineage.0.cast_signed())));
         let headers = match body.is_empty() {
             true => FieldTable::from([key, lineage, (TOMBSTONE, Value::Bool(true))]),
             false => FieldTable::from([key, lineage]),

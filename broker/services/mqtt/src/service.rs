@@ -167,7 +167,9 @@ impl MqttState {
             return Err(StateError::unavailable("a node runs an earlier release, or this site is a standby"));
         }
         let (process, live) = (broker.process(), broker.live());
-        broker.propose(events::BROKER, Command::DeclareMqttStateStream { vhost: vhost.to_owned(), process, live }).await?;
+        broker
+            .propose(events::BROKER, Command::DeclareMqttStateStream { vhost: vhost.to_owned(), process, live })
+            .await?;
         self.follower(vhost).ok_or_else(|| StateError::unavailable("this node does not know the state stream yet"))
     }
 }

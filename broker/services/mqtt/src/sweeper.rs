@@ -144,7 +144,8 @@ impl Sweeper<'_> {
             self.busy.extend(clients.iter().cloned());
             // The IDs are read while the steps are current. Later, a name may belong to the queue of a new session.
             let catalog = follower.node.broker.catalog();
-            let queue = |step: &Step| step.ends_session.then(|| find_session_queue(&catalog, &follower.vhost, &step.client_id));
+            let queue =
+                |step: &Step| step.ends_session.then(|| find_session_queue(&catalog, &follower.vhost, &step.client_id));
             let queues = steps.iter().filter_map(queue).flatten().collect();
             self.jobs.push(Box::pin(async move {
                 term.pause_after(term.carry_out(steps, queues).await).await;
@@ -158,8 +159,8 @@ impl Sweeper<'_> {
         let (follower, now) = (self.term.follower, Instant::now());
         self.silent_since.retain(|owner, _| silent.contains(owner));
         silent.retain(|owner| {
-            let is_replaced =
-                owner.lineage != follower.owner.lineage || !follower.node.broker.catalog().is_registered(&owner.process);
+            let is_replaced = owner.lineage != follower.owner.lineage
+                || !follower.node.broker.catalog().is_registered(&owner.process);
             is_replaced || now - *self.silent_since.entry(*owner).or_insert(now) >= GRACE
         });
         silent
@@ -191,9 +192,11 @@ impl<'a> Term<'a> {
         let name = bytes::Bytes::from(format!("sweeper-{:x}", lineage.0));
         let encode = |record: &Record| {
             let sequence = follower.node.next_number();
-            record.encode(lineage, Some(Producer { name: name.clone(), epoch: self.epoch, sequence, allows_gaps: true }))
+            record
+                .encode(lineage, Some(Producer { name: name.clone(), epoch: self.epoch, sequence, allows_gaps: true }))
         };
-        let append = |chunk: &[Record]| (follower.append_messages(chunk.iter().map(encode).collect()), chunk.len() as u64);
+        let append =
+            |chunk: &[Record]| (follower.append_messages(chunk.iter().map(encode).collect()), chunk.len() as u64);
         let appends: Vec<_> = records.chunks(BATCH).map(append).collect();
         async move {
             for (appended, count) in appends {
@@ -231,7 +234,8 @@ impl<'a> Term<'a> {
             changes.mark_unchanged();
             let abandoned = abandoned_groups(&node.broker.catalog(), &self.follower.vhost, &node.settings.exchange);
             // A deletion that fails is repeated after the next check.
-            join_all(abandoned.iter().filter(|queue| suspects.contains(*queue)).map(|queue| node.delete_queue(*queue))).await;
+            join_all(abandoned.iter().filter(|queue| suspects.contains(*queue)).map(|queue| node.delete_queue(*queue)))
+                .await;
             suspects = abandoned.into_iter().collect();
         }
     }

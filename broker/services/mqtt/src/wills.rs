@@ -66,7 +66,8 @@ pub(crate) async fn publish(term: Term<'_>, steps: Vec<Step>) -> Result<Vec<Reco
     let publications = publishing.iter().map(|(_, will, encoded, _)| (encoded.clone(), sender(follower, will)));
     let started = Instant::now();
     let outcomes =
-        warren_broker::mqtt::publish(&node.broker, &follower.vhost, &node.settings.exchange, publications.collect()).await;
+        warren_broker::mqtt::publish(&node.broker, &follower.vhost, &node.settings.exchange, publications.collect())
+            .await;
     for ((client_id, will, _, own), outcome) in publishing.into_iter().zip(outcomes) {
         let is_recent = will.since.is_some_and(|since| clock::wall() < since.saturating_add(RETRY_PERIOD));
         match outcome {
@@ -91,7 +92,9 @@ async fn authorize(follower: &Follower, client_id: &str, due: &DueWill) -> Resul
     let invalid = || StateError::Invalid("the stored will is unreadable".to_owned());
     let publication = Publication::parse(&due.will.publication).ok_or_else(invalid)?;
     let stored = Principal::User(serde_json::from_slice(&due.will.identity).map_err(|_| invalid())?);
-    let Principal::User(identity) = stored.for_link(&broker.catalog(), broker.backends()) else { return Err(invalid()) };
+    let Principal::User(identity) = stored.for_link(&broker.catalog(), broker.backends()) else {
+        return Err(invalid());
+    };
     let mut access = Access::of(identity, &follower.vhost);
     access.set_client_id(client_id);
     let check = || {

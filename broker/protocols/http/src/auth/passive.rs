@@ -7,7 +7,7 @@ use crate::error::ApiError;
 use crate::state::Api;
 
 /// The resources that only the active site may change, as path prefixes below `/api/`.
-const COPIED: [&str; 12] = [
+const COPIED: [&str; 13] = [
     "queues",
     "exchanges",
     "bindings",
@@ -19,6 +19,7 @@ const COPIED: [&str; 12] = [
     "parameters",
     "shovels",
     "consumer-groups",
+    "mqtt",
     "stream/super-streams",
 ];
 

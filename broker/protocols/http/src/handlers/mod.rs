@@ -20,6 +20,7 @@ pub(crate) mod limits;
 pub(crate) mod links;
 pub(crate) mod messages;
 pub(crate) mod metrics;
+pub(crate) mod mqtt;
 pub(crate) mod nodes;
 pub(crate) mod overview;
 pub(crate) mod page;

@@ -5,6 +5,7 @@ mod cluster;
 mod consumer_groups;
 mod health;
 mod links;
+mod mqtt;
 mod operations;
 mod resources;
 mod standby;
@@ -34,6 +35,7 @@ fn table() -> Operations {
         clients::add,
         resources::add,
         consumer_groups::add,
+        mqtt::add,
         cluster::add,
         links::add,
         standby::add,

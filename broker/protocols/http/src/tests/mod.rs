@@ -95,11 +95,14 @@ impl Replicas for Empty {
 fn services(cluster: &Arc<FakeCluster>) -> Services {
     let empty = Arc::new(Empty(cluster.clone()));
     let registry = Arc::<Registry>::default();
+    let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default());
+    let mqtt = warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0 };
     Services {
         cluster: cluster.clone(),
         control: empty.clone(),
         queues: cluster.clone(),
-        clients: Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default()),
+        mqtt: warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true)),
+        clients,
         links: Arc::default(),
         metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), registry)),
         backups: Backups::new(cluster.clone(), empty.clone()),

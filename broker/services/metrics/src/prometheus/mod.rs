@@ -6,6 +6,7 @@ mod balance;
 mod consumer_groups;
 mod discards;
 mod groups;
+mod mqtt;
 mod rabbitmq;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -63,6 +64,9 @@ impl Metrics {
             discards::register(own, self, &led);
             groups::register(own, self, &led);
             consumer_groups::register(own, self, &led).await;
+            if let Some(state) = &self.mqtt {
+                mqtt::register(own, &state.statistics(), self.cluster.routing().subscribers().statistics());
+            }
             if let Some(lag) = standby_lag {
                 standby(own, lag);
             }

@@ -24,7 +24,10 @@ pub(crate) enum Standing {
     /// Older connections have yet to be swept.
     Waiting,
     /// It is the only connection. `resumes` is set if it continues the previous connection's session.
-    Admitted { epoch: u64, resumes: bool },
+    Admitted {
+        epoch: u64,
+        resumes: bool,
+    },
     Evicted(Eviction),
 }
 
@@ -129,7 +132,8 @@ impl Connection {
             let is_overdue = now >= next?.opened_at.saturating_add(TAKEOVER_TIMEOUT);
             return (is_overdue || !is_live(self.id.owner)).then(|| step(None, false, vec![self.sweep(now)]));
         };
-        let due = |will: &StoredWill, since| DueWill { connection: self.id, epoch: self.epoch, will: will.clone(), since };
+        let due =
+            |will: &StoredWill, since| DueWill { connection: self.id, epoch: self.epoch, will: will.clone(), since };
         // The opened record goes first. Without the others, it would describe an open connection.
         let removal = || std::iter::once(Key::Opened(self.id)).chain(self.other_keys()).map(Record::Deleted).collect();
         if let Some(next) = next {

@@ -23,7 +23,8 @@ fn opened(client_id: &str, user: &str, session_expiry: u32, will_delay: Option<u
         user: Some(User { name: user.into(), is_in_catalog: true }),
         clean_start: false,
         session_expiry,
-        will: will_delay.map(|delay| Box::new(StoredWill { publication: "will".into(), delay, identity: Bytes::new() })),
+        will: will_delay
+            .map(|delay| Box::new(StoredWill { publication: "will".into(), delay, identity: Bytes::new() })),
     }
 }
 
@@ -41,9 +42,13 @@ fn after_failure(session_expiry: u32, will_delay: u32) -> State {
 
 #[test]
 fn a_will_is_due_after_its_delay_or_with_the_end_of_the_session() {
-    for (expiry, delay, due, ends_session) in
-        [(0, 0, 1_000, true), (0, 9, 1_000, true), (5, 9, 6_000, true), (9, 5, 6_000, false), (u32::MAX, 0, 1_000, false)]
-    {
+    for (expiry, delay, due, ends_session) in [
+        (0, 0, 1_000, true),
+        (0, 9, 1_000, true),
+        (5, 9, 6_000, true),
+        (9, 5, 6_000, false),
+        (u32::MAX, 0, 1_000, false),
+    ] {
         let mut state = after_failure(expiry, delay);
         assert_eq!(steps(&state, due - 1), []);
         let step = steps(&state, due).pop().unwrap();

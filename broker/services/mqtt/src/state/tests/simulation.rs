@@ -66,8 +66,10 @@ impl World {
             let message = record.encode(Lineage(7), None);
             assert_eq!(Record::decode(&message), Some((Lineage(7), record)));
             let mut read = None;
-            (warren_convert::KEYS.keys)(&message, &mut |_, key, is_tombstone| read = Some((key.unwrap().to_vec(), is_tombstone)))
-                .unwrap();
+            (warren_convert::keys::KEYS.keys)(&message, &mut |_, key, is_tombstone| {
+                read = Some((key.unwrap().to_vec(), is_tombstone))
+            })
+            .unwrap();
             let (key, is_tombstone) = read.unwrap();
             self.log.insert(self.end, Entry { time: self.now, message, key, is_tombstone });
             self.end += 1;
@@ -80,13 +82,21 @@ impl World {
 
     fn connect(&mut self) {
         let (node, random) = (self.any_node(), &mut self.random);
-        let (client_id, user) = (["x", "y"][random.random_range(0..2)], if random.random_bool(0.8) { "ann" } else { "bob" });
-        let (expiry, delay) = ([0, 5, u32::MAX][random.random_range(0..3)], [None, Some(0), Some(3)][random.random_range(0..3)]);
+        let (client_id, user) =
+            (["x", "y"][random.random_range(0..2)], if random.random_bool(0.8) { "ann" } else { "bob" });
+        let (expiry, delay) =
+            ([0, 5, u32::MAX][random.random_range(0..3)], [None, Some(0), Some(3)][random.random_range(0..3)]);
         let opened = Opened { clean_start: random.random_bool(0.2), ..opened(client_id, user, expiry, delay) };
         let id = Id { owner: owner(node, self.nodes[node].boot), number: self.end };
         self.append([Record::Opened(id, opened.clone())]);
-        let client =
-            Client { node, opened, phase: Phase::Waiting, was_admitted: false, was_swept: false, is_will_published: false };
+        let client = Client {
+            node,
+            opened,
+            phase: Phase::Waiting,
+            was_admitted: false,
+            was_swept: false,
+            is_will_published: false,
+        };
         self.clients.insert(id.number, (id, client));
     }
 
@@ -142,7 +152,7 @@ impl World {
     fn admit(&mut self, epoch: u64) {
         let Client { opened, was_swept, .. } = &self.clients[&epoch].1;
         let (opened, was_swept) = (opened.clone(), *was_swept);
-        let earlier = self.clients.range(..epoch).filter(|(_, (_, it))| it.opened.client_id == opened.client_id);
+        let mut earlier = self.clients.range(..epoch).filter(|(_, (_, it))| it.opened.client_id == opened.client_id);
         for (_, (_, other)) in earlier.clone() {
             assert!(other.phase != Phase::Admitted || other.was_swept, "two connections have one client ID");
             let is_abnormal = matches!(other.phase, Phase::Crashed | Phase::Closed { publishes_will: true });
@@ -152,10 +162,14 @@ impl World {
         // A node that the sweeper has given up on is fenced by the queue.
         if !was_swept {
             let user_of_queue = self.queues.get(&opened.client_id).map(|last| &self.clients[last].1.opened.user);
-            assert!(user_of_queue.is_none_or(|user| *user == opened.user && !opened.clean_start), "a session was inherited");
-            if let Some((_, (_, previous))) = earlier.last()
+            assert!(
+                user_of_queue.is_none_or(|user| *user == opened.user && !opened.clean_start),
+                "a session was inherited"
+            );
+            if let Some((_, (_, previous))) = earlier.next_back()
                 && previous.was_admitted
-                && (previous.opened.session_expiry, &previous.opened.user, false) == (u32::MAX, &opened.user, opened.clean_start)
+                && (previous.opened.session_expiry, &previous.opened.user, false)
+                    == (u32::MAX, &opened.user, opened.clean_start)
             {
                 assert!(user_of_queue.is_some(), "a session was lost");
             }
@@ -180,7 +194,10 @@ impl World {
         for step in steps {
             if let Some(will) = step.will {
                 let (_, client) = self.clients.get_mut(&will.epoch).unwrap();
-                assert!(client.was_swept || matches!(client.phase, Phase::Closed { publishes_will: true }), "a false will");
+                assert!(
+                    client.was_swept || matches!(client.phase, Phase::Closed { publishes_will: true }),
+                    "a false will"
+                );
                 client.is_will_published = true;
             }
             if !self.random.random_bool(success) {
@@ -206,13 +223,17 @@ impl World {
         let topic = TOPICS[self.random.random_range(0..TOPICS.len())];
         let payload = if self.random.random_bool(0.2) { Vec::new() } else { self.end.to_string().into_bytes() };
         let expiry = self.random.random_bool(0.4).then_some(Expiry { seconds: 4, since: self.now });
-        self.append(Record::retain(&Publication { topic, payload: &payload, expiry, ..Publication::default() }, id(self.end)));
+        self.append(Record::retain(
+            &Publication { topic, payload: &payload, expiry, ..Publication::default() },
+            id(self.end),
+        ));
         self.retained.insert(topic, (payload, expiry.map_or(u64::MAX, |_| self.now + 4_000)));
     }
 
     /// Removes superseded records, and tombstones that all nodes have read and whose key has no other record.
     fn compact(&mut self, share: f64) {
-        let newest: BTreeMap<Vec<u8>, u64> = self.log.iter().map(|(offset, entry)| (entry.key.clone(), *offset)).collect();
+        let newest: BTreeMap<Vec<u8>, u64> =
+            self.log.iter().map(|(offset, entry)| (entry.key.clone(), *offset)).collect();
         let (read, mut kept) = (self.nodes.iter().map(|node| node.next).min().unwrap(), BTreeSet::new());
         // The sweeper deletes a replaced expiring message long before the tombstone of its topic expires.
         let has_garbage = self.nodes.iter().any(|node| node.state.garbage(0).next().is_some());
@@ -244,7 +265,8 @@ impl World {
         for state in self.nodes.iter().map(|node| &node.state).chain([&replayed]) {
             assert_eq!(sessions(state), sessions(&replayed));
             for topic in TOPICS {
-                let expected = self.retained.get(topic).filter(|(payload, until)| !payload.is_empty() && self.now < *until);
+                let expected =
+                    self.retained.get(topic).filter(|(payload, until)| !payload.is_empty() && self.now < *until);
                 let found = state.retained.get(topic, self.now).map(|it| it.publication().payload.to_vec());
                 assert_eq!(found.as_ref(), expected.map(|(payload, _)| payload), "{topic}");
             }
@@ -291,9 +313,13 @@ impl World {
         assert!(self.queues.keys().all(|client_id| state.sessions.get(client_id).is_some()), "a queue was left behind");
         assert!(self.log.len() <= 3 * state.sessions.len() + state.retained.len(), "records were left behind");
         for (epoch, (_, client)) in &self.clients {
-            let is_resumed = self.clients.range(epoch + 1..).any(|(_, (_, it))| it.opened.client_id == client.opened.client_id);
+            let is_resumed =
+                self.clients.range(epoch + 1..).any(|(_, (_, it))| it.opened.client_id == client.opened.client_id);
             let is_due = client.opened.will.as_ref().is_some_and(|will| will.delay == 0 || !is_resumed);
-            assert!(!is_due || client.phase == Phase::Closed { publishes_will: false } || client.is_will_published, "a missing will");
+            assert!(
+                !is_due || client.phase == Phase::Closed { publishes_will: false } || client.is_will_published,
+                "a missing will"
+            );
         }
     }
 }
@@ -306,7 +332,17 @@ fn takeovers_crashes_and_compaction_keep_every_node_consistent() {
     for seed in seeds {
         println!("seed {seed}");
         let (log, nodes, sweeper, clients, queues, retained) = Default::default();
-        let mut world = World { random: StdRng::seed_from_u64(seed), now: 0, log, end: 0, nodes, sweeper, clients, queues, retained };
+        let mut world = World {
+            random: StdRng::seed_from_u64(seed),
+            now: 0,
+            log,
+            end: 0,
+            nodes,
+            sweeper,
+            clients,
+            queues,
+            retained,
+        };
         (0..400).for_each(|_| world.step());
         world.finish();
         admitted += world.clients.values().filter(|(_, client)| client.was_admitted).count();
