@@ -14,6 +14,7 @@ from conformance import Broker
 from harness import WARREN, StreamCluster, eventually
 from secured import Authority
 from tokens import token, trust_tokens
+from versus import consume
 from wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, u8, u16, u32, u64
 
 UNKNOWN_FRAME, FRAME_TOO_LARGE, ACCESS_REFUSED, PRECONDITION_FAILED = 13, 14, 16, 17
@@ -226,6 +227,26 @@ class Server(unittest.TestCase):
         self.assertEqual([replica[key] for key in ("role", "first_offset", "committed_offset")], ["writer", 0, 2])
         run("delete_super_stream", "invoices")
         self.assertEqual(client.names("partitions", "invoices"), [2, []])
+
+
+class Backlog(unittest.TestCase):
+    def test_the_first_consumer_reads_from_the_page_cache(self):
+        with StreamCluster(nodes=1) as cluster:
+            client = Client(cluster.stream_ports()[0])
+            self.assertEqual([client.code("create", "s", {}), client.code("declare_publisher", u8(0), "", "s")], [OK, OK])
+            count, size = 64, 500_000
+            for number in range(count):
+                client.send("publish", u8(0), [u64(number) + entry(data(bytes(size)))])
+                client.receive("confirm")
+            counters = pathlib.Path("/proc", (cluster.nodes[0].folder / "pid").read_text().strip(), "io")
+
+            def read_from_disk():
+                return int(dict(line.split(": ") for line in counters.read_text().splitlines())["read_bytes"])
+
+            before = read_from_disk()
+            consume(client, "s", count)
+            self.assertLess(read_from_disk() - before, count * size / 2)
+            client.close()
 
 
 class Alarm(unittest.TestCase):

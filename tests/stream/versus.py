@@ -38,10 +38,11 @@ def publish(client, size, seconds):
 
 
 def consume(client, stream, count):
-    received, start = 0, time.monotonic()
+    received, frame, start = 0, memoryview(bytearray(1 << 21)), time.monotonic()
     client.send("subscribe", u32(0), u8(0), stream, FIRST, u16(CREDIT))
     while received < count:
-        frame = client.file.read(int.from_bytes(client.file.read(4)))
+        size = int.from_bytes(client.file.read(4))
+        assert client.file.readinto(frame[:size]) == size > 0
         if frame[:2] == u16(8):
             client.send("credit", u8(0), u16(1))
             received += int.from_bytes(frame[9:13])
