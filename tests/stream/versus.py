@@ -1,4 +1,4 @@
-"""Runs the same loads on RabbitMQ and on three nodes of $WARREN, one broker at a time, and prints the rates.
+"""Runs the same loads on RabbitMQ and on three nodes of $WARREN, one broker at a time, and prints the median rates.
 
 Usage: versus.py HOST PORT SECONDS
 
@@ -6,6 +6,7 @@ One connection publishes to the stream's leader with confirms, and then reads ev
 frames and reads only the headers of chunks, so that it leaves the CPUs to the brokers.
 """
 
+import statistics
 import sys
 import time
 
@@ -16,6 +17,9 @@ from wire import FIRST, OK, Client, data, entry, u8, u16, u32, u64
 FRAME, WINDOW, CREDIT = 100, 10_000, 10
 # The disk space of one load on each node.
 MAX_BYTES = 512 << 20
+# RabbitMQ's chunks exceed the negotiated frame size.
+MAX_FRAME = 32 << 20
+ROUNDS = 3
 # The name, the size of a body, and the publisher's name.
 LOADS = [("100 B", 100, ""), ("1 KiB", 1024, ""), ("100 B, deduplicated", 100, "p")]
 
@@ -38,7 +42,7 @@ def publish(client, size, seconds):
 
 
 def consume(client, stream, count):
-    received, frame, start = 0, memoryview(bytearray(1 << 21)), time.monotonic()
+    received, frame, start = 0, memoryview(bytearray(MAX_FRAME)), time.monotonic()
     client.send("subscribe", u32(0), u8(0), stream, FIRST, u16(CREDIT))
     while received < count:
         size = int.from_bytes(client.file.read(4))
@@ -68,8 +72,9 @@ def main():
     print("| Messages per second | Warren | RabbitMQ 4.2 | Ratio |\n| --- | ---: | ---: | ---: |")
     with StreamCluster() as cluster:
         for name, size, reference in LOADS:
-            ours = measure("127.0.0.1", cluster.stream_ports()[0], size, reference, seconds)
-            theirs = measure(host, port, size, reference, seconds)
+            brokers = [("127.0.0.1", cluster.stream_ports()[0]), (host, port)]
+            rounds = [[measure(*broker, size, reference, seconds) for broker in brokers] for _ in range(ROUNDS)]
+            ours, theirs = (map(statistics.median, zip(*runs, strict=True)) for runs in zip(*rounds, strict=True))
             for direction, warren, rabbitmq in zip(("Publish", "Consume"), ours, theirs, strict=True):
                 print(f"| {direction} {name} | {warren:,.0f} | {rabbitmq:,.0f} | {warren / rabbitmq:.1f}× |", flush=True)
 
