@@ -60,7 +60,7 @@ def main(clients):
     commands = {client: command(client) for client in clients}
     with Cluster(None, 3, None, 'web-amqp.listen="127.0.0.1:0"') as cluster, contextlib.ExitStack() as stack:
         (leader, *survivors), broker, processes = cluster.nodes, Broker.of(cluster), {}
-        stack.callback(broker.disconnect)
+        stack.callback(broker.close)
         for client in clients:
             arguments = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
             assert broker.connect(leader.port).request("PUT", f"/queues/{client}", {"arguments": arguments})[0] == 201

@@ -52,7 +52,7 @@ class Broker:
         channel.confirm_delivery()
         return channel
 
-    def disconnect(self):
+    def close(self):
         while self.connections:
             with contextlib.suppress(pika.exceptions.AMQPError):
                 self.connections.pop().close()

@@ -37,7 +37,7 @@ class WithAnyBroker:
         cls.broker = Broker.of(cls.cluster)
 
     def setUp(self):
-        self.addCleanup(self.broker.disconnect)
+        self.addCleanup(self.broker.close)
         self.uri = f"amqp://guest:guest@127.0.0.1:{self.port}"
         self.far = self.enterContext(contextlib.closing(Client(self.port)))
 

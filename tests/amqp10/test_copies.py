@@ -28,7 +28,7 @@ def news(number, keep=True, due=None):
 class Copies(unittest.TestCase):
     def connect(self, cluster):
         broker = Broker.of(cluster)
-        self.addCleanup(broker.disconnect)
+        self.addCleanup(broker.close)
         return broker.connect()
 
     def fill(self, client):

@@ -35,7 +35,7 @@ class Jms(unittest.TestCase):
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
-        self.addCleanup(self.broker.disconnect)
+        self.addCleanup(self.broker.close)
         self.client = self.broker.connect()
 
     def contents(self, address):

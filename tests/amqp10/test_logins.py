@@ -30,7 +30,7 @@ class Logins(unittest.TestCase):
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
-        self.addCleanup(self.broker.disconnect)
+        self.addCleanup(self.broker.close)
 
     def external(self, user):
         context = ssl.create_default_context(cafile=self.authority.certificate)

@@ -20,7 +20,7 @@ class Server(unittest.TestCase):
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
-        self.addCleanup(self.broker.disconnect)
+        self.addCleanup(self.broker.close)
         self.client = self.broker.connect()
 
     def test_connections_appear_in_the_api_the_metrics_and_the_events(self):
@@ -126,7 +126,7 @@ class Faults(unittest.TestCase):
     def test_an_alarm_withholds_credit_but_does_not_block_the_connection(self):
         cluster = self.enterContext(Cluster(None, 1, None, 'alarms.memory-high-watermark="1MiB"'))
         broker = Broker.of(cluster)
-        self.addCleanup(broker.disconnect)
+        self.addCleanup(broker.close)
         eventually("in alarm", lambda: "rabbitmq_alarms_memory_used_watermark 1" in cluster.nodes[0].text("/metrics"))
         client = broker.connect()
         address = declare(client, "alarm")
@@ -140,7 +140,7 @@ class Faults(unittest.TestCase):
     def test_annotations_survive_a_failover_and_a_stalled_queue_stops_only_its_link(self):
         cluster = self.enterContext(Cluster())
         broker, (doomed, survivor, _) = Broker.of(cluster), cluster.nodes
-        self.addCleanup(broker.disconnect)
+        self.addCleanup(broker.close)
         broker.http("PUT", "/api/policies/%2F/single", {"pattern": "^stalled$", "definition": {"ha-mode": "nodes", "ha-params": [doomed.name]}})
         local, client = broker.connect(doomed.port), broker.connect(survivor.port)
         annotated = filled(local, "annotated", 1, queue_leader_locator="client-local")

@@ -5,8 +5,7 @@ import os
 import pathlib
 import subprocess
 
-from conformance import Broker
-from harness import StreamCluster
+from harness import Broker, StreamCluster
 
 JAVA = pathlib.Path(__file__).parent / "java"
 JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]

@@ -10,7 +10,6 @@ import tempfile
 import time
 import unittest
 
-from conformance import Broker
 from harness import WARREN, StreamCluster, eventually
 from secured import Authority
 from tokens import token, trust_tokens
@@ -38,11 +37,10 @@ class Server(unittest.TestCase):
             f'tls.certificate="{cls.certificate}"', f'tls.key="{key}"', 'amqp.max-message-size="1KiB"',
             'amqp.publish-budget="64KiB"', f'control.socket="{cls.files / "control.sock"}"', nodes=1))
         cls.node = cls.cluster.nodes[0]
-        cls.broker = Broker(cls.cluster.stream_ports(), cls.node.port, int(cls.node.http.rsplit(":", 1)[1]))
+        cls.broker = cls.cluster.broker()
 
     def tearDown(self):
-        while self.broker.connections:
-            self.broker.connections.pop().close()
+        self.broker.close()
 
     def publisher(self, stream, **login):
         client = self.broker.connect(**login)
