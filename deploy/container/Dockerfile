@@ -67,7 +67,7 @@ ENV PATH=/opt/rabbitmq/sbin:$PATH \
     HOME=/var/lib/rabbitmq \
     LANG=C.UTF-8
 VOLUME /var/lib/rabbitmq
-EXPOSE 5671 5672 7100 7200 7200/udp 15671 15672 15674 15692 61613
+EXPOSE 1883 5671 5672 7100 7200 7200/udp 8883 15671 15672 15674 15675 15692 61613
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["rabbitmq-server"]
 
@@ -80,7 +80,7 @@ ENV WARREN_NODE__DATA=/var/lib/warren/data \
     WARREN_AMQP__LISTEN=0.0.0.0:5672 \
     WARREN_HTTP__LISTEN=0.0.0.0:15672
 VOLUME /var/lib/warren
-EXPOSE 5672 7100 7200 7200/udp 15672 15674 15692 61613
+EXPOSE 1883 5672 7100 7200 7200/udp 15672 15674 15675 15692 61613
 USER 5672:5672
 # A node that is waiting for its peers counts as healthy, because a restart would not help.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/bin/bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [[ $status == 200 ]]"]

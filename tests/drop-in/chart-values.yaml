@@ -13,6 +13,8 @@ policy: |
 env:
   - {name: WARREN_AMQP__HEARTBEAT, value: 20s}
 tls: {secretName: certificate}
+mqtt: {enabled: true}
+webMqtt: {enabled: true}
 stomp: {enabled: true}
 webStomp: {enabled: true, origins: ["https://shop.example"]}
 persistence: {size: 1Gi, storageClass: fast}

@@ -34,5 +34,6 @@ class Chart(Case):
         with connect(node, login) as connection:
             self.assertEqual((connection._impl.params.channel_max, connection._impl.params.heartbeat), (9, 20))
         self.assertEqual([policy["name"] for policy in api(node, "policies", login)], ["from-the-chart"])
-        listeners = {it["protocol"]: it["port"] for it in api(node, "overview", login)["listeners"] if "stomp" in it["protocol"]}
-        self.assertEqual(listeners, {"stomp": 61613, "stomp/ssl": 61614, "http/web-stomp": 15674, "https/web-stomp": 15673})
+        listeners = {it["protocol"]: it["port"] for it in api(node, "overview", login)["listeners"]}
+        for name, ports in (("mqtt", [1883, 8883, 15675, 15676]), ("stomp", [61613, 61614, 15674, 15673])):
+            self.assertEqual([listeners.get(it) for it in (name, f"{name}/ssl", f"http/web-{name}", f"https/web-{name}")], ports)

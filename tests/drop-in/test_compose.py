@@ -114,7 +114,8 @@ class Compose(Case):
             with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "ACCESS_REFUSED"):
                 opened.queue_declare("forbidden", durable=True)
         self.assertEqual(receive(broker, "greetings", login=device), b"delayed")
-        self.assertRegex(broker.log(), "WARN.*rabbitmq_mqtt")
+        self.assertRegex(broker.log(), "WARN.*rabbitmq_top")
+        self.assertIn("port: 1883, protocol: mqtt", broker.exec("rabbitmq-diagnostics", "listeners"))
         self.assertEqual([queue["name"] for queue in api(project["preloaded"], "queues")], ["imported"])
 
     def test_a_cluster_with_classic_peer_discovery(self):

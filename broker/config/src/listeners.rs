@@ -11,6 +11,10 @@ pub enum Protocol {
     Kafka,
     /// RabbitMQ's stream protocol.
     Stream,
+    /// MQTT over TCP.
+    Mqtt,
+    /// MQTT over WebSocket.
+    WebMqtt,
     /// STOMP over TCP.
     Stomp,
     /// STOMP over WebSocket.
@@ -66,7 +70,7 @@ impl Config {
     /// The listeners of the optional protocols. A node that only votes has none.
     #[must_use]
     pub fn protocol_listeners(&self) -> Vec<ProtocolListener> {
-        let Self { amqp, kafka, stream, stomp, .. } = self;
+        let Self { amqp, kafka, stream, mqtt, stomp, .. } = self;
         let sections = [
             Section {
                 hosts: [kafka.advertised_host.as_ref(), kafka.advertised_tls_host.as_ref()],
@@ -78,6 +82,8 @@ impl Config {
                 ports: [stream.advertised_port, stream.advertised_tls_port],
                 ..Section::new(Protocol::Stream, "stream", [stream.listen, stream.tls_listen], amqp.proxy_protocol)
             },
+            Section::new(Protocol::Mqtt, "mqtt", [mqtt.listen, mqtt.tls_listen], mqtt.proxy_protocol),
+            Section::websocket(Protocol::WebMqtt, "web-mqtt", &self.web_mqtt),
             Section::new(Protocol::Stomp, "stomp", [stomp.listen, stomp.tls_listen], stomp.proxy_protocol),
             Section::websocket(Protocol::WebStomp, "web-stomp", &self.web_stomp),
             Section::websocket(Protocol::WebAmqp, "web-amqp", &self.web_amqp),

@@ -29,6 +29,14 @@ tls:
   # A Secret of type kubernetes.io/tls. It enables AMQP over TLS on port 5671, beside the plain port.
   secretName: ""
 
+mqtt:
+  # MQTT on port 1883, and with `tls.secretName` also over TLS on port 8883.
+  enabled: false
+webMqtt:
+  # MQTT over WebSocket on port 15675, and with `tls.secretName` also over TLS on port 15676.
+  enabled: false
+  # The origins whose pages may connect.
+  origins: ["*"]
 stomp:
   # STOMP on port 61613, and with `tls.secretName` also over TLS on port 61614.
   enabled: false

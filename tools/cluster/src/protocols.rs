@@ -23,7 +23,7 @@ pub(super) struct Protocol {
     options: &'static [(&'static str, &'static str)],
 }
 
-pub(super) const PROTOCOLS: [Protocol; 5] = [
+pub(super) const PROTOCOLS: [Protocol; 7] = [
     Protocol {
         section: "kafka",
         scheme: "kafka",
@@ -70,6 +70,24 @@ pub(super) const PROTOCOLS: [Protocol; 5] = [
         usual_port: 15694,
         path: |config| &config.web_amqp.path,
         listen: |config| config.web_amqp.listen,
+        has_login: false,
+        options: &[],
+    },
+    Protocol {
+        section: "mqtt",
+        scheme: "mqtt",
+        usual_port: 1883,
+        path: |_| "",
+        listen: |config| config.mqtt.listen,
+        has_login: true,
+        options: &[],
+    },
+    Protocol {
+        section: "web-mqtt",
+        scheme: "ws",
+        usual_port: 15704,
+        path: |config| &config.web_mqtt.path,
+        listen: |config| config.web_mqtt.listen,
         has_login: false,
         options: &[],
     },

@@ -36,6 +36,10 @@ const RENAMED: &[(&str, &str)] = &[
     ("rabbitmq_prometheus.tcp_config", "prometheus.tcp"),
     ("rabbitmq_prometheus.ssl_config.ssl_opts", "prometheus.ssl"),
     ("rabbitmq_prometheus.ssl_config", "prometheus.ssl"),
+    ("rabbitmq_mqtt.tcp_listeners", "mqtt.listeners.tcp"),
+    ("rabbitmq_mqtt.ssl_listeners", "mqtt.listeners.ssl"),
+    ("rabbitmq_web_mqtt.tcp_config", "web_mqtt.tcp"),
+    ("rabbitmq_web_mqtt.ssl_config", "web_mqtt.ssl"),
     ("rabbitmq_stomp.tcp_listeners", "stomp.listeners.tcp"),
     ("rabbitmq_stomp.ssl_listeners", "stomp.listeners.ssl"),
     ("rabbitmq_stomp.default_user.login", "stomp.default_user"),
@@ -149,7 +153,7 @@ fn special(key: &str, term: &Term) -> Option<Vec<(String, Term)>> {
     let numbered = |items: &[Term], value: fn(&Term) -> Term| {
         Some((1..).zip(items).map(|(index, item)| (format!(".{index}"), value(item))).collect())
     };
-    match (key.strip_prefix("stomp.").unwrap_or(key), term) {
+    match (key.strip_prefix("stomp.").or(key.strip_prefix("mqtt.")).unwrap_or(key), term) {
         ("listeners.tcp" | "listeners.ssl" | "loopback_users", Term::List(items)) if items.is_empty() => {
             one("", atom("none"))
         }

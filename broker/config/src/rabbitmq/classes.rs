@@ -10,8 +10,6 @@ use super::translation::{Entry, Translation, is_under};
 pub(super) enum Class {
     /// It tunes something that Warren does not have. One log line lists all such keys.
     Ignored,
-    /// It configures the named protocol, which Warren lacks. Any key below the prefix is accepted with a warning.
-    Protocol(&'static str),
     /// It would have a visible effect, but none on security or durability. The node warns with this text.
     Warned(&'static str),
     /// It affects security or durability. The node does not start, unless the key has one of the listed values,
@@ -19,7 +17,7 @@ pub(super) enum Class {
     Refused(&'static [&'static str], &'static str),
 }
 
-use Class::{Ignored, Protocol, Refused, Warned};
+use Class::{Ignored, Refused, Warned};
 
 /// Classes, and their key prefixes separated by spaces. The longest matching prefix applies.
 const CLASSES: &[(Class, &str)] = &[
@@ -45,7 +43,19 @@ const CLASSES: &[(Class, &str)] = &[
         "backing_queue_module channel_operation_timeout credit_flow_* disk_monitor_* fhc_* lazy_queue_* mirroring_* \
          msg_store_* queue_explicit_gc_* queue_index_* quorum_commands_soft_limit server_properties writer_gc_threshold",
     ),
-    (Protocol("MQTT"), "mqtt web_mqtt"),
+    (
+        Ignored,
+        "mqtt.num_acceptors mqtt.retained_message_store_dets_sync_interval mqtt.tcp_listen_options web_mqtt.cowboy_opts \
+         web_mqtt.num_acceptors web_mqtt.ssl web_mqtt.tcp web_mqtt.use_file_handle_cache",
+    ),
+    (Warned("policies decide how MQTT session queues are replicated"), "mqtt.durable_queue_type"),
+    (Warned("retained messages are always stored and replicated"), "mqtt.retained_message_store"),
+    (Warned("mqtt.subscriber-buffer limits the backlog of a QoS 0 subscriber"), "mqtt.mailbox_soft_limit"),
+    (Warned("topics with dots work between MQTT clients without it; routing keys keep the dots"), "mqtt.sparkplug"),
+    (
+        Refused(&[], "Warren cannot check a client ID against a certificate"),
+        "mqtt.ssl_cert_client_id_from mqtt.ssl_cert_login_san_index mqtt.ssl_cert_login_san_type",
+    ),
     (Warned("as in RabbitMQ 4, AMQP 1.0 uses `default_vhost` and `anonymous_login_user`"), "amqp1_0"),
     (
         Warned("`channel_max` limits the sessions and the links of a connection"),
@@ -62,14 +72,20 @@ const CLASSES: &[(Class, &str)] = &[
         "stomp.num_acceptors stomp.tcp_listen_options web_stomp.cowboy_opts web_stomp.num_acceptors web_stomp.ssl \
          web_stomp.tcp web_stomp.use_file_handle_cache",
     ),
-    (Warned("handshake_timeout limits the STOMP login"), "stomp.login_timeout"),
+    (Warned("handshake_timeout limits the login"), "mqtt.login_timeout stomp.login_timeout"),
     (Warned("STOMP clients log in with the headers of CONNECT"), "web_stomp.use_http_auth"),
-    (Warned("connection_max limits the connections of all protocols"), "web_stomp.max_connections"),
-    (Warned("WebSocket has no compression and no idle timeout; use heartbeats"), "web_stomp.ws_opts"),
-    (Warned("the TLS versions and ciphers of ssl_options apply"), "web_stomp.ssl.ciphers web_stomp.ssl.versions"),
+    (
+        Warned("connection_max limits the connections of all protocols"),
+        "web_mqtt.max_connections web_stomp.max_connections",
+    ),
+    (Warned("WebSocket has no compression and no idle timeout; use heartbeats"), "web_mqtt.ws_opts web_stomp.ws_opts"),
+    (
+        Warned("the TLS versions and ciphers of ssl_options apply"),
+        "web_mqtt.ssl.ciphers web_mqtt.ssl.versions web_stomp.ssl.ciphers web_stomp.ssl.versions",
+    ),
     (
         Refused(&["false", "verify_none"], "this listener can verify clients only with the certificate of ssl_options"),
-        "web_stomp.ssl.verify web_stomp.ssl.fail_if_no_peer_cert",
+        "web_mqtt.ssl.verify web_mqtt.ssl.fail_if_no_peer_cert web_stomp.ssl.verify web_stomp.ssl.fail_if_no_peer_cert",
     ),
     (Warned("streams are stored in the node's data directory"), "stream.data_dir"),
     (Warned("a client with a certificate logs in by choosing the mechanism EXTERNAL"), "stream.ssl_cert_login"),
@@ -80,7 +96,7 @@ const CLASSES: &[(Class, &str)] = &[
     ),
     (Warned("all queue and exchange types are always available"), "queue_types exchange_types"),
     (Warned("tags of nodes and clusters are not stored"), "cluster_tags node_tags"),
-    (Warned("messages are not intercepted"), "message_interceptors"),
+    (Warned("messages are not intercepted"), "message_interceptors mqtt.message_interceptors"),
     (Warned("events are published in the virtual host /"), "event_exchange.vhost"),
     (Warned("trace files are not written; the firehose works"), "tracing"),
     (Warned("new passwords are hashed with Argon2; imported hashes keep their algorithm"), "password_hashing_module"),
@@ -186,7 +202,6 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     let mut classified: Vec<(Entry, Class)> = Vec::new();
     for entry in std::mem::take(&mut t.entries).into_values() {
         match of_key(&entry.key) {
-            Some(class @ Protocol(_)) => classified.push((entry, class)),
             // Erlang terms have no schema: RabbitMQ accepts any key there.
             class if entry.term.is_some() => {
                 classified.push((entry, class.unwrap_or(Warned("Warren does not know this setting"))));
@@ -213,7 +228,6 @@ pub(super) fn translate(t: &mut Translation<'_>) {
                 t.ignore(&entry);
                 continue;
             }
-            Protocol(name) => format!("no effect: Warren does not support {name}"),
             Warned(text) => format!("no effect: {text}"),
         };
         warnings.entry(text).and_modify(|first| first.key += &format!(", {}", entry.key)).or_insert(entry);

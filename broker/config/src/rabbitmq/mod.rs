@@ -17,6 +17,7 @@ mod erlang;
 mod limits;
 mod listeners;
 mod log;
+mod mqtt;
 mod oauth;
 pub mod plugins;
 mod schema;
@@ -31,6 +32,7 @@ mod tests;
 mod tls;
 mod translation;
 mod users;
+mod websocket;
 
 use std::path::Path;
 
@@ -80,6 +82,7 @@ pub fn load(
         storage::translate,
         listeners::translate,
         stream::translate,
+        mqtt::translate,
         stomp::translate,
         limits::translate,
         users::translate,

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::listeners::{all_interfaces, plugin_listener, socket_address, take_address};
+use super::listeners::{all_interfaces, plugin_listener};
 use super::translation::Translation;
+use super::websocket;
 use crate::Size;
 
 const WEB_PLUGIN: &str = "rabbitmq_web_stomp";
@@ -16,25 +17,20 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     }
     plugin_listener(t, "stomp.listeners.tcp", "stomp.listen", ("rabbitmq_stomp", is_enabled));
     plugin_listener(t, "stomp.listeners.ssl", "stomp.tls-listen", ("rabbitmq_stomp", is_enabled));
-    web_listeners(t, has_web);
+    websocket::translate(t, "web_stomp", [15674, 15673], has_web);
     for (key, option) in [
         ("stomp.default_user", "stomp.default-user"),
         ("stomp.default_vhost", "stomp.default-vhost"),
         ("stomp.default_topic_exchange", "stomp.topic-exchange"),
-        ("web_stomp.ws_path", "web-stomp.path"),
     ] {
         if let Some(entry) = t.take(key) {
             t.set(option, &entry.value, &entry);
         }
     }
-    for (key, option) in
-        [("stomp.default_pass", "stomp.default-password"), ("web_stomp.ssl.password", "web-stomp.key-password")]
+    if let Some(entry) = t.take("stomp.default_pass")
+        && let Some(password) = t.secret(&entry)
     {
-        if let Some(entry) = t.take(key)
-            && let Some(password) = t.secret(&entry)
-        {
-            t.set(option, password, &entry);
-        }
+        t.set("stomp.default-password", password, &entry);
     }
     for (key, option) in [
         ("stomp.default_nack_requeue", "stomp.nack-requeue"),
@@ -42,7 +38,6 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         ("stomp.implicit_connect", "stomp.implicit-connect"),
         ("stomp.proxy_protocol", "stomp.proxy-protocol"),
         ("stomp.ssl_cert_login", "stomp.certificate-login"),
-        ("web_stomp.proxy_protocol", "web-stomp.proxy-protocol"),
     ] {
         if let Some(entry) = t.take(key)
             && let Some(is_on) = t.boolean(&entry)
@@ -50,55 +45,15 @@ pub(super) fn translate(t: &mut Translation<'_>) {
             t.set(option, is_on, &entry);
         }
     }
-    for (key, option) in [
-        ("stomp.max_frame_size", "stomp.max-frame-size"),
-        ("web_stomp.ws_opts.max_frame_size", "web-stomp.max-frame-size"),
-    ] {
-        if let Some(entry) = t.take(key)
-            && let Some(bytes) = t.number(&entry)
-        {
-            t.set(option, Size::bytes(bytes), &entry);
-        }
+    if let Some(entry) = t.take("stomp.max_frame_size")
+        && let Some(bytes) = t.number(&entry)
+    {
+        t.set("stomp.max-frame-size", Size::bytes(bytes), &entry);
     }
     if let Some(entry) = t.take("web_stomp.ws_frame")
         && let Some(is_binary) = t.choice(&entry, &[("text", false), ("binary", true)])
     {
         t.set("web-stomp.binary", is_binary, &entry);
-    }
-}
-
-fn web_listeners(t: &mut Translation<'_>, is_enabled: bool) {
-    for (prefix, option, port) in
-        [("web_stomp.tcp", "web-stomp.listen", 15674), ("web_stomp.ssl", "web-stomp.tls-listen", 15673)]
-    {
-        let is_plain = port == 15674;
-        let mut address = SocketAddr::new(all_interfaces(), port);
-        if is_plain
-            && let Some(entry) = t.take("web_stomp.port")
-            && let Some(port) = t.number(&entry)
-        {
-            address.set_port(port);
-        }
-        let mut is_wanted = take_address(t, prefix, &mut address) || is_plain;
-        if let Some(entry) = t.take(&format!("{prefix}.listener")) {
-            is_wanted = entry.value != "none";
-            let parsed = if is_wanted { socket_address(&entry.value, all_interfaces()) } else { Some(address) };
-            address = t.expect(&entry, parsed, "none, or an IP address and a port").unwrap_or(address);
-        }
-        if is_enabled && is_wanted {
-            t.set_default(option, address);
-        }
-    }
-    if let Some(entry) = t.take("web_stomp.ssl.certfile") {
-        // Erlang looks for the key in the certificate's file unless `keyfile` is set.
-        ["web-stomp.certificate", "web-stomp.key"].into_iter().for_each(|option| t.set(option, entry.path(), &entry));
-    }
-    for (key, option) in
-        [("web_stomp.ssl.keyfile", "web-stomp.key"), ("web_stomp.ssl.cacertfile", "web-stomp.authorities")]
-    {
-        if let Some(entry) = t.take(key) {
-            t.set(option, entry.path(), &entry);
-        }
     }
 }
 

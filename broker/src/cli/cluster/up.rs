@@ -31,8 +31,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
     /// Also listen for Kafka clients (from port 9092), stream clients (5552), STOMP (61613), STOMP over WebSocket
-    /// (15684) and AMQP 1.0 over WebSocket (15694). Ports in use are replaced by free ones, and so are all of them
-    /// with `--amqp-port 0`.
+    /// (15684), AMQP 1.0 over WebSocket (15694), MQTT (1883) and MQTT over WebSocket (15704). Ports in use are replaced
+    /// by free ones, and so are all of them with `--amqp-port 0`.
     #[arg(long)]
     all_protocols: bool,
     /// A policy file for a new cluster; it is copied to DIR/policy.toml.

@@ -22,6 +22,14 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "warren.listeners" -}}
 {{- $all := list -}}
 {{- $tls := .Values.tls.secretName -}}
+{{- if .Values.mqtt.enabled -}}
+{{- $all = append $all (dict "name" "mqtt" "port" "1883" "variable" "WARREN_MQTT__LISTEN") -}}
+{{- if $tls }}{{ $all = append $all (dict "name" "mqtts" "port" "8883" "variable" "WARREN_MQTT__TLS_LISTEN") }}{{ end -}}
+{{- end -}}
+{{- if .Values.webMqtt.enabled -}}
+{{- $all = append $all (dict "name" "web-mqtt" "port" "15675" "variable" "WARREN_WEB_MQTT__LISTEN") -}}
+{{- if $tls }}{{ $all = append $all (dict "name" "web-mqtt-tls" "port" "15676" "variable" "WARREN_WEB_MQTT__TLS_LISTEN") }}{{ end -}}
+{{- end -}}
 {{- if .Values.stomp.enabled -}}
 {{- $all = append $all (dict "name" "stomp" "port" "61613" "variable" "WARREN_STOMP__LISTEN") -}}
 {{- if $tls }}{{ $all = append $all (dict "name" "stomps" "port" "61614" "variable" "WARREN_STOMP__TLS_LISTEN") }}{{ end -}}

@@ -98,6 +98,9 @@ spec:
             {{- range (include "warren.listeners" . | fromJson).all }}
             - {name: {{ .variable }}, value: "0.0.0.0:{{ .port }}"}
             {{- end }}
+            {{- if .Values.webMqtt.enabled }}
+            - {name: WARREN_WEB_MQTT__ORIGINS, value: {{ toJson .Values.webMqtt.origins | quote }}}
+            {{- end }}
             {{- if .Values.webStomp.enabled }}
             - {name: WARREN_WEB_STOMP__ORIGINS, value: {{ toJson .Values.webStomp.origins | quote }}}
             {{- end }}

@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 /// The plugins that a plugin enables implicitly, without the prefix `rabbitmq_`.
-const DEPENDENCIES: [(&str, &str); 13] = [
+const DEPENDENCIES: [(&str, &str); 14] = [
     ("management", "management_agent web_dispatch"),
     ("management_agent", "web_dispatch"),
     ("prometheus", "management_agent"),
@@ -43,12 +43,14 @@ const DEPENDENCIES: [(&str, &str); 13] = [
     ("shovel_management", "shovel management"),
     ("shovel_prometheus", "shovel prometheus"),
     ("stream_management", "stream management"),
+    ("web_mqtt", "mqtt"),
     ("web_stomp", "stomp"),
     ("peer_discovery_k8s", "peer_discovery_common"),
 ];
 
 /// The only plugins that have an effect: a node opens the ports of their protocols only if they are enabled.
-const WITH_PORTS: [&str; 3] = ["rabbitmq_stomp", "rabbitmq_stream", "rabbitmq_web_stomp"];
+const WITH_PORTS: [&str; 5] =
+    ["rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream", "rabbitmq_web_mqtt", "rabbitmq_web_stomp"];
 
 type Names = BTreeSet<String>;
 
@@ -275,7 +277,7 @@ mod tests {
             let mut names = needs.split(' ').chain([plugin]);
             assert!(names.all(|name| is_built_in(&format!("rabbitmq_{name}"))), "{plugin}");
         }
-        let all = with_dependencies(&Names::from(["rabbitmq_shovel_management", "rabbitmq_mqtt"].map(str::to_owned)));
-        assert!(all.contains("rabbitmq_web_dispatch") && !all.contains("rabbitmq_mqtt"));
+        let all = with_dependencies(&Names::from(["rabbitmq_shovel_management", "rabbitmq_top"].map(str::to_owned)));
+        assert!(all.contains("rabbitmq_web_dispatch") && !all.contains("rabbitmq_top"));
     }
 }

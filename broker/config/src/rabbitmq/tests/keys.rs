@@ -17,10 +17,10 @@ fn every_key_of_rabbitmq_is_mapped_or_classified() {
 
 #[test]
 fn keys_without_an_option_are_ignored_reported_or_refused() {
-    let text = "hipe_compile = true\nmqtt.vhost = /\nmqtt.future = 1\nraft.wal_max_entries = 5\n\
+    let text = "hipe_compile = true\nnode_tags.b = 1\nnode_tags.a = 1\nraft.wal_max_entries = 5\n\
                 management.disable_basic_auth = false";
     let loaded = load(&[("rabbitmq.conf", text)], &[]);
-    let expected = "rabbitmq.conf:3:1: mqtt.future, mqtt.vhost: no effect: Warren does not support MQTT";
+    let expected = "rabbitmq.conf:3:1: node_tags.a, node_tags.b: no effect: tags of nodes and clusters are not stored";
     assert_eq!(warnings(&loaded), [expected]);
     let Some(Note::Info(ignored)) = loaded.notes.last() else { panic!("{loaded:?}") };
     assert!(ignored.ends_with(": hipe_compile, management.disable_basic_auth, raft.wal_max_entries"), "{ignored}");

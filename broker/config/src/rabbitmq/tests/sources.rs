@@ -140,10 +140,13 @@ fn the_converted_file_yields_the_same_configuration() {
 
 #[test]
 fn missing_plugins_are_reported() {
-    let file = "%% note\n[rabbitmq_management,\n rabbitmq_mqtt, 'my_plugin'].";
+    let file = "%% note\n[rabbitmq_management,\n rabbitmq_sharding, 'my_plugin'].";
     let loaded = load(&[("enabled_plugins", file)], &[]);
     assert_eq!(loaded.plugins, ["rabbitmq_management"]);
-    assert_eq!(warnings(&loaded)[0], "enabled_plugins:3:2: rabbitmq_mqtt: not started: Warren does not support MQTT");
+    assert_eq!(
+        warnings(&loaded)[0],
+        "enabled_plugins:3:2: rabbitmq_sharding: not started: Warren does not support sharding policies"
+    );
     assert!(warnings(&loaded)[1].contains("my_plugin: not started"));
     assert!(error(&[("enabled_plugins", "[rabbitmq_trust_store].")], &[]).ends_with("remove the plugin"));
     let loaded = load(&[("enabled_plugins", file)], &[("RABBITMQ_ENABLED_PLUGINS", "rabbitmq_prometheus")]);

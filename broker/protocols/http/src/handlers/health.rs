@@ -130,6 +130,8 @@ pub(crate) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<Stri
         "amqp091" | "amqp0-9-1" | "amqp10" | "amqp1.0" => "amqp",
         "amqps" => "amqp/ssl",
         "web-amqp" | "web_amqp" => "http/web-amqp",
+        "mqtts" => "mqtt/ssl",
+        "web-mqtt" | "web_mqtt" => "http/web-mqtt",
         "web-stomp" | "web_stomp" => "http/web-stomp",
         other => other,
     };

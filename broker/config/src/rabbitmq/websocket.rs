@@ -1,0 +1,59 @@
+//! Maps the keys that RabbitMQ's WebSocket plugins have in common.
+
+use std::net::SocketAddr;
+
+use super::listeners::{all_interfaces, socket_address, take_address};
+use super::translation::Translation;
+use crate::Size;
+
+/// Maps the keys below `prefix`, such as `web_stomp`. `ports` are the defaults without and with TLS.
+pub(super) fn translate(t: &mut Translation<'_>, prefix: &str, ports: [u16; 2], is_enabled: bool) {
+    let key = |name: &str| format!("{prefix}.{name}");
+    let option = |name: &str| format!("{}.{name}", prefix.replace('_', "-"));
+    for ((transport, name), port) in [("tcp", "listen"), ("ssl", "tls-listen")].into_iter().zip(ports) {
+        let is_plain = transport == "tcp";
+        let mut address = SocketAddr::new(all_interfaces(), port);
+        if is_plain
+            && let Some(entry) = t.take(&key("port"))
+            && let Some(port) = t.number(&entry)
+        {
+            address.set_port(port);
+        }
+        let mut is_wanted = take_address(t, &key(transport), &mut address) || is_plain;
+        if let Some(entry) = t.take(&key(&format!("{transport}.listener"))) {
+            is_wanted = entry.value != "none";
+            let parsed = if is_wanted { socket_address(&entry.value, all_interfaces()) } else { Some(address) };
+            address = t.expect(&entry, parsed, "none, or an IP address and a port").unwrap_or(address);
+        }
+        if is_enabled && is_wanted {
+            t.set_default(&option(name), address);
+        }
+    }
+    if let Some(entry) = t.take(&key("ssl.certfile")) {
+        // Erlang looks for the key in the certificate's file unless `keyfile` is set.
+        ["certificate", "key"].into_iter().for_each(|name| t.set(&option(name), entry.path(), &entry));
+    }
+    for (from, name) in [("ssl.keyfile", "key"), ("ssl.cacertfile", "authorities")] {
+        if let Some(entry) = t.take(&key(from)) {
+            t.set(&option(name), entry.path(), &entry);
+        }
+    }
+    if let Some(entry) = t.take(&key("ssl.password"))
+        && let Some(password) = t.secret(&entry)
+    {
+        t.set(&option("key-password"), password, &entry);
+    }
+    if let Some(entry) = t.take(&key("ws_path")) {
+        t.set(&option("path"), &entry.value, &entry);
+    }
+    if let Some(entry) = t.take(&key("proxy_protocol"))
+        && let Some(is_on) = t.boolean(&entry)
+    {
+        t.set(&option("proxy-protocol"), is_on, &entry);
+    }
+    if let Some(entry) = t.take(&key("ws_opts.max_frame_size"))
+        && let Some(bytes) = t.number(&entry)
+    {
+        t.set(&option("max-frame-size"), Size::bytes(bytes), &entry);
+    }
+}
