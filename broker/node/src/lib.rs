@@ -358,7 +358,7 @@ async fn serve(
     let listening: Vec<_> = amqp_listeners
         .into_iter()
         .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))
-        .chain(protocols::spawn(optional, config, &client_layer, &node.membership, &closing))
+        .chain(protocols::spawn(optional, config, &client_layer, &node.membership, &mqtt, &closing))
         .collect();
     *node.stage.lock() = Stage::Serving;
     tasks.spawn(clients::log_outages(Arc::clone(&node)));

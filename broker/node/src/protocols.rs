@@ -6,11 +6,14 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use warren_amqp10_server::Amqp10Server;
+use warren_broker::auth::{Credentials, Proof};
 use warren_clients::listener::{Handler, Listener};
 use warren_clients::websocket::Endpoint;
 use warren_clients::{Clients, tls};
 use warren_config::{Config, Protocol, WebSocketConfig};
 use warren_membership::{Advertised, Membership, clock};
+use warren_mqtt_server::MqttServer;
+use warren_mqtt_state::MqttState;
 use warren_stomp_server::{StompServer, Transport};
 use warren_stream_server::StreamServer;
 
@@ -31,6 +34,8 @@ pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
             (Protocol::Kafka, true) => warren_kafka_server::TLS_LISTENER,
             (Protocol::Stream, false) => warren_stream_server::LISTENER,
             (Protocol::Stream, true) => warren_stream_server::TLS_LISTENER,
+            (Protocol::Mqtt, has_tls) => warren_mqtt_server::Transport::Tcp.listener(has_tls),
+            (Protocol::WebMqtt, has_tls) => warren_mqtt_server::Transport::WebSocket.listener(has_tls),
             (Protocol::Stomp, has_tls) => Transport::Tcp.listener(has_tls),
             (Protocol::WebStomp, has_tls) => Transport::WebSocket.listener(has_tls),
             (Protocol::WebAmqp, false) => "http/web-amqp",
@@ -51,6 +56,7 @@ pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
 fn endpoint(protocol: Protocol, config: WebSocketConfig) -> Endpoint {
     let (subprotocols, has_text) = match protocol {
         Protocol::WebStomp => (warren_stomp_server::SUBPROTOCOLS, true),
+        Protocol::WebMqtt => (warren_mqtt_server::SUBPROTOCOLS, false),
         _ => (warren_amqp10_server::SUBPROTOCOLS, false),
     };
     let WebSocketConfig { path, origins, max_frame_size, binary, .. } = config;
@@ -63,6 +69,7 @@ pub(super) fn spawn(
     config: &Config,
     clients: &Arc<Clients>,
     membership: &Membership,
+    mqtt_state: &MqttState,
     stop: &CancellationToken,
 ) -> Vec<JoinHandle<()>> {
     let mut kafka = None;
@@ -70,10 +77,17 @@ pub(super) fn spawn(
         let product = format!("{}/{}", config.amqp.product, config.amqp.version);
         StompServer::handler(clients.registry(), config.stomp.clone(), product, transport)
     };
+    let mqtt = |transport| {
+        let proof = Proof::Password(config.users.anonymous_password.expose().to_owned().into());
+        let anonymous = Credentials { user: config.users.anonymous_user.clone(), proof };
+        MqttServer::handler(clients.registry(), config.mqtt.clone(), anonymous, mqtt_state.clone(), transport)
+    };
     let spawn = |bound: Bound| {
         let handler = match bound.protocol {
             Protocol::Kafka => Arc::clone(kafka.get_or_insert_with(|| start_kafka(config, clients, membership, stop))),
             Protocol::Stream => StreamServer::handler(clients.registry(), stream(config, &bound)),
+            Protocol::Mqtt => mqtt(warren_mqtt_server::Transport::Tcp),
+            Protocol::WebMqtt => mqtt(warren_mqtt_server::Transport::WebSocket),
             Protocol::Stomp => stomp(Transport::Tcp),
             Protocol::WebStomp => stomp(Transport::WebSocket),
             Protocol::WebAmqp => Amqp10Server::websocket_handler(clients.registry(), super::settings::amqp10(config)),

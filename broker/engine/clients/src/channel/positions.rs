@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use warren_catalog::Verb;
+use warren_amqp::ShortStr;
+use warren_broker::operations::OperationError;
 use warren_queue_messages::{Expected, NamedAnswer, NamedRequest};
 use warren_replication::positions::StoredPosition;
 use warren_replication::types::{Offset, QueueId};
@@ -44,19 +45,20 @@ pub(super) struct Asked {
 }
 
 impl Channel {
-    /// Sends a request about the position `name` of a queue. The answer goes to [`Sink::position`]. An unanswered earlier
-    /// request is withdrawn. Requires storage format 3.
+    /// Sends a request about the position `name` in the queue of a consumer, whose permission covers it. The answer goes
+    /// to [`Sink::position`]. An unanswered earlier request is withdrawn. Requires storage format 3.
     ///
     /// # Errors
-    /// The queue does not exist or may not be read.
+    /// The consumer was cancelled.
     pub fn request_position(
         &mut self,
         ctx: &mut Context,
-        queue: &str,
+        consumer: &ShortStr,
         name: Bytes,
         request: PositionRequest,
     ) -> Result<(), ChannelError> {
-        let queue = ctx.operate(|operations| operations.queue(queue, Some(Verb::Read)))?;
+        let found = self.consumer_tags.get(consumer.as_bytes()).and_then(|number| self.consumers.get(number));
+        let queue = found.ok_or_else(|| OperationError::PreconditionFailed(format!("no consumer '{consumer}'")))?.queue;
         self.withdraw_position_request(ctx);
         let named = Box::new(match request {
             PositionRequest::Read => NamedRequest::Position(name),
@@ -65,7 +67,6 @@ impl Channel {
             }
         });
         let request = ctx.clients.next_request_id();
-        self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
         self.position_request = Some(Box::new(Asked { queue, request, since: Instant::now() }));
         ctx.batch.push(queue, Local::Named { connection: ctx.info.id, channel: self.number, request, named });
         Ok(())

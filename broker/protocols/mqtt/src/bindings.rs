@@ -1,0 +1,141 @@
+//! Stores subscriptions in the catalog.
+//!
+//! Each subscription that is not direct is a binding of the session's queue. For a shared subscription, that binding only
+//! records the membership, and the group's queue has the binding that routes.
+
+use warren_broker::mqtt::Subscription;
+use warren_broker::operations::{Change, OperationError, Operations};
+use warren_catalog::{Arguments, Bind, Binding, Command, Destination, DestinationName, Value, Verb};
+use warren_clients::ChannelError;
+use warren_clients::channel::Declare;
+use warren_clients::context::Topology;
+use warren_clients::streams::QueueId;
+use warren_mqtt::topic;
+use warren_mqtt_state::queues;
+
+use crate::subscriptions::{Options, Path, is_shared, qos};
+
+/// A session's view of the catalog.
+pub(crate) struct Bindings {
+    pub(crate) topology: Topology,
+    pub(crate) exchange: String,
+    /// The name of the session's queue.
+    pub(crate) queue: String,
+}
+
+impl Bindings {
+    /// Checks that the user may subscribe to a valid filter.
+    pub(crate) async fn authorize(&self, filter: &str, path: Path) -> Result<(), OperationError> {
+        let group = is_shared(filter).then(|| queues::group_queue(filter));
+        let consumed = (path == Path::Queue).then_some(&self.queue).into_iter().chain(&group);
+        let check = |operations: Operations<'_>| {
+            let Operations { access, catalog, .. } = operations;
+            operations.check_subscription(&self.exchange, without_group(filter))?;
+            consumed.clone().try_for_each(|queue| access.check(catalog, Verb::Read, &access.queue(queue)))
+        };
+        self.topology.check(check).await
+    }
+
+    /// The session's subscriptions, if it has a queue.
+    pub(crate) async fn load(&self) -> Result<Option<Vec<(String, Options)>>, OperationError> {
+        let load = |operations: Operations<'_>| {
+            if operations.catalog.queue_named(&operations.access.vhost, &self.queue).is_err() {
+                return Ok(None);
+            }
+            let queue = operations.queue(&self.queue, Some(Verb::Read))?;
+            Ok(Some(self.of_queue(operations, queue).map(subscription).collect()))
+        };
+        self.topology.check(load).await
+    }
+
+    /// Creates the session's queue. That of a clean session ends with its connection.
+    pub(crate) async fn create_queue(&self, is_persistent: bool) -> Result<(), ChannelError> {
+        // A new connection then receives nothing until the messages of a failed one have returned, which keeps their order.
+        let argument = is_persistent.then_some(("x-single-active-consumer", Value::Bool(true)));
+        let declare =
+            Declare { durable: is_persistent, exclusive: !is_persistent, ..declaration(&self.queue, argument) };
+        self.topology.declare_queue(declare).await.map(drop)
+    }
+
+    /// Adds or replaces a subscription. The new binding comes first, so that no message is missed.
+    pub(crate) async fn bind(&self, filter: &str, options: Options) -> Result<(), ChannelError> {
+        let Options { qos, no_local, retain_as_published, identifier, .. } = options;
+        let wanted =
+            Subscription { filter: filter.to_owned(), qos: qos as u8, no_local, retain_as_published, identifier };
+        self.bind_queue(&self.queue, &wanted).await?;
+        self.unbind(filter, Some(&wanted.arguments())).await
+    }
+
+    /// Creates the queue of a shared subscription's group if it does not exist, and binds it.
+    pub(crate) async fn create_group(&self, filter: &str) -> Result<(), ChannelError> {
+        let name = queues::group_queue(filter);
+        let declare = Declare { durable: true, ..declaration(&name, Some((queues::SHARE, Value::text(filter)))) };
+        self.topology.declare_queue(declare).await?;
+        let subscription = Subscription { filter: without_group(filter).to_owned(), qos: 1, ..Subscription::default() };
+        self.bind_queue(&name, &subscription).await
+    }
+
+    async fn bind_queue(&self, queue: &str, subscription: &Subscription) -> Result<(), ChannelError> {
+        let bind =
+            |it: Operations<'_>| it.bind(self.request(it, queue, subscription.binding_key(), subscription.arguments()));
+        self.topology.change(bind).await
+    }
+
+    /// Removes the bindings with this filter, except the one with the arguments `kept`. This needs no permission for the
+    /// topic, so a client can leave a subscription that it may no longer make.
+    pub(crate) async fn unbind(&self, filter: &str, kept: Option<&Arguments>) -> Result<(), ChannelError> {
+        let next = |operations: Operations<'_>| -> Result<Change, OperationError> {
+            let queue = operations.queue(&self.queue, Some(Verb::Write))?;
+            let is_stale = |binding: &&Binding| Some(&binding.arguments) != kept && subscription(binding).0 == filter;
+            Ok(self.of_queue(operations, queue).find(is_stale).map(|Binding { routing_key, arguments, .. }| {
+                Command::Unbind(self.request(operations, &self.queue, routing_key.clone(), arguments.clone()))
+            }))
+        };
+        // There is more than one only after a failure in the middle of a replacement.
+        let mut previous = None;
+        while let Some(command) = self.topology.check(next).await?.filter(|command| previous.as_ref() != Some(command))
+        {
+            self.topology.change(|_| Ok(Some(command.clone()))).await?;
+            previous = Some(command);
+        }
+        Ok(())
+    }
+
+    fn of_queue<'a>(&self, operations: Operations<'a>, queue: QueueId) -> impl Iterator<Item = &'a Binding> + use<'a> {
+        let destination = Destination::Queue(queue);
+        let first =
+            Binding { destination: destination.clone(), routing_key: String::new(), arguments: Arguments::new() };
+        let exchange = operations.catalog.exchange(&operations.access.vhost, &self.exchange).ok();
+        let from_first = exchange.map(|exchange| exchange.bindings.range(first..));
+        from_first.into_iter().flatten().take_while(move |binding| binding.destination == destination)
+    }
+
+    fn request(&self, operations: Operations<'_>, queue: &str, routing_key: String, arguments: Arguments) -> Bind {
+        let (vhost, exchange) = (operations.access.vhost.clone(), self.exchange.clone());
+        let destination = DestinationName::Queue(queue.to_owned());
+        Bind { vhost, exchange, destination, routing_key, arguments, owner: operations.owner }
+    }
+}
+
+/// The type is explicit because a virtual host's default could be a stream, or have a delivery limit.
+fn declaration(name: &str, argument: Option<(&str, Value)>) -> Declare {
+    let arguments = [("x-queue-type", Value::text("classic"))].into_iter().chain(argument);
+    let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).collect();
+    Declare { name: name.to_owned(), arguments, ..Declare::default() }
+}
+
+fn without_group(filter: &str) -> &str {
+    topic::split_shared(filter).map_or(filter, |(_, filter)| filter)
+}
+
+/// A binding that was imported from RabbitMQ has only its key, and stands for a QoS 1 subscription.
+fn subscription(binding: &Binding) -> (String, Options) {
+    let Subscription { filter, qos: number, no_local, retain_as_published, identifier } =
+        Subscription::from_arguments(&binding.arguments).unwrap_or_else(|| {
+            let level = |word: &str| if word == "*" { "+".to_owned() } else { word.replace('/', ".") };
+            let filter = binding.routing_key.split('.').map(level).collect::<Vec<_>>().join("/");
+            Subscription { filter, qos: 1, ..Subscription::default() }
+        });
+    let qos = qos(if is_shared(&filter) { number.min(1) } else { number });
+    (filter, Options { qos, no_local, retain_as_published, identifier, path: Path::Queue })
+}

@@ -1,0 +1,132 @@
+//! MQTT 3.1, 3.1.1 and 5 on the client layer. `docs/mqtt.md` describes the behaviour.
+//!
+//! A connection holds no state that its session needs after a failure:
+//!
+//! | State | Kept in |
+//! | --- | --- |
+//! | Waiting and unacknowledged messages | The session's queue. Packet identifiers derive from its offsets (`outbound`) |
+//! | Subscriptions | Bindings of that queue (`bindings`) |
+//! | QoS 2 exchanges in both directions | A position of that queue (`progress`) |
+//! | The client ID's owner, the will, the expiry, retained messages | [`MqttState`] |
+//!
+//! The QoS 0 subscriptions of a clean session need none of this. They receive their messages directly.
+
+mod acks;
+mod aliases;
+mod bindings;
+mod fault;
+mod handshake;
+mod keep_alive;
+mod outbound;
+mod progress;
+mod replays;
+mod session;
+mod subscriptions;
+mod wire;
+
+use std::sync::Arc;
+
+use warren_amqp::ShortStr;
+use warren_broker::auth::Credentials;
+use warren_clients::Registry;
+use warren_clients::handshake::Handshake;
+use warren_clients::listener::{ConnectionFuture, Handler};
+use warren_clients::net::Socket;
+use warren_clients::report::Protocol;
+use warren_config::MqttConfig;
+use warren_mqtt::Version;
+use warren_mqtt_state::MqttState;
+
+/// The WebSocket subprotocols, in order of preference.
+pub const SUBPROTOCOLS: &[&str] = &["mqtt", "mqttv3.1"];
+
+/// How clients reach a handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// TCP, with or without TLS.
+    Tcp,
+    /// WebSocket, with or without TLS.
+    WebSocket,
+}
+
+impl Transport {
+    /// RabbitMQ's name for a listener.
+    #[must_use]
+    pub fn listener(self, has_tls: bool) -> &'static str {
+        match (self, has_tls) {
+            (Self::Tcp, false) => "mqtt",
+            (Self::Tcp, true) => "mqtt/ssl",
+            (Self::WebSocket, false) => "http/web-mqtt",
+            (Self::WebSocket, true) => "https/web-mqtt",
+        }
+    }
+
+    fn protocol(self, version: Version) -> &'static Protocol {
+        macro_rules! protocol {
+            ($name:literal, $version:literal, $term:literal, $label:literal) => {
+                &Protocol {
+                    name: concat!($name, " ", $version),
+                    event_name: concat!("{'", $name, "',", $term, "}"),
+                    metrics_label: $label,
+                }
+            };
+        }
+        match (self, version) {
+            (Self::Tcp, Version::V3_1) => protocol!("MQTT", "3-1-0", "{3,1,0}", "mqtt310"),
+            (Self::Tcp, Version::V3_1_1) => protocol!("MQTT", "3-1-1", "{3,1,1}", "mqtt311"),
+            (Self::Tcp, Version::V5) => protocol!("MQTT", "5-0", "{5,0}", "mqtt50"),
+            (Self::WebSocket, Version::V3_1) => protocol!("Web MQTT", "3-1-0", "{3,1,0}", "mqtt310"),
+            (Self::WebSocket, Version::V3_1_1) => protocol!("Web MQTT", "3-1-1", "{3,1,1}", "mqtt311"),
+            (Self::WebSocket, Version::V5) => protocol!("Web MQTT", "5-0", "{5,0}", "mqtt50"),
+        }
+    }
+}
+
+/// The handler of the listeners of one transport.
+pub struct MqttServer {
+    config: MqttConfig,
+    exchange: ShortStr,
+    /// The login of clients without credentials, if `config` allows them.
+    anonymous: Credentials,
+    state: MqttState,
+    transport: Transport,
+}
+
+impl MqttServer {
+    /// Creates the handler and adds the protocol to the node's registry.
+    #[must_use]
+    pub fn handler(
+        registry: &Registry,
+        config: MqttConfig,
+        anonymous: Credentials,
+        state: MqttState,
+        transport: Transport,
+    ) -> Arc<dyn Handler> {
+        for version in [Version::V3_1, Version::V3_1_1, Version::V5] {
+            registry.add_protocol(transport.protocol(version));
+        }
+        Arc::new(Self { exchange: ShortStr::truncated(&config.exchange), config, anonymous, state, transport })
+    }
+}
+
+impl Handler for MqttServer {
+    fn name(&self) -> &'static str {
+        "MQTT"
+    }
+
+    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
+        // Boxed separately, so that the state of the handshake is freed once the connection is open.
+        let opening = Box::pin(handshake::open(self, socket, handshake));
+        Box::pin(async move {
+            let session = opening.await;
+            if let Some(session) = session {
+                session.run().await;
+            }
+        })
+    }
+}
+
+/// The wall clock in milliseconds since 1970, against which messages expire.
+fn now_millis() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as u64)
+}

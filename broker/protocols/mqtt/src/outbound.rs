@@ -1,0 +1,291 @@
+//! Sends `PUBLISH` packets, and tracks those that the client has not acknowledged.
+//!
+//! The packet identifier of a message from the session's queue derives from its offset. A resend therefore keeps it on any
+//! node, although it is never stored. Other messages take their identifiers from a separate range.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rustc_hash::FxHashMap;
+use warren_clients::streams::Offset;
+use warren_convert::mqtt::Publication;
+use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason};
+
+use crate::aliases::OutboundAliases;
+use crate::fault::Fault;
+use crate::now_millis;
+use crate::replays::Unacknowledged;
+use crate::subscriptions::Selection;
+use crate::wire::Output;
+
+/// The identifiers up to this one belong to the session's queue.
+const QUEUE_IDS: u16 = 49_152;
+/// The maximum number of unacknowledged messages, so that one of the other identifiers is always free.
+pub(crate) const MAX_IN_FLIGHT: u16 = u16::MAX - QUEUE_IDS;
+
+/// Where a message comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Session { tag: u64, offset: Offset },
+    Group { tag: u64 },
+    Retained(Box<Unacknowledged>),
+}
+
+impl Source {
+    pub(crate) fn retained(topic: Arc<str>, selection: &Selection) -> Self {
+        let (qos, identifier) = (selection.qos as u8, selection.identifiers.first().copied());
+        Self::Retained(Box::new(Unacknowledged { id: None, topic, qos, identifier, is_released: false }))
+    }
+
+    fn tag(&self) -> Option<u64> {
+        match self {
+            Self::Session { tag, .. } | Self::Group { tag } => Some(*tag),
+            Self::Retained(_) => None,
+        }
+    }
+}
+
+/// A message to send.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) source: Source,
+    /// An encoded [`Publication`]; `None` if the client has the message and needs only `PUBREL`.
+    pub(crate) publication: Option<Bytes>,
+    pub(crate) selection: Selection,
+    pub(crate) dup: bool,
+}
+
+/// The packet that completes or advances a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    Ack,
+    Rec,
+    Comp,
+}
+
+#[derive(Debug)]
+struct Flight {
+    source: Source,
+    awaited: Awaited,
+    /// Orders the retained messages for a resend.
+    number: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outbound {
+    in_flight: FxHashMap<u16, Flight>,
+    quota: u16,
+    last_id: u16,
+    sent: u64,
+    /// The message that waits for the quota or for its identifier.
+    blocked: Option<Box<Outgoing>>,
+    aliases: OutboundAliases,
+    /// The delivery tags to acknowledge.
+    pub(crate) finished: Vec<u64>,
+}
+
+impl Outbound {
+    /// `quota` must be between 1 and [`MAX_IN_FLIGHT`].
+    pub(crate) fn new(quota: u16, alias_maximum: u16) -> Self {
+        // After a crash, the client may still hold identifiers of retained messages that nothing has stored.
+        let last_id = rand::random_range(QUEUE_IDS..u16::MAX);
+        let (in_flight, aliases) = (FxHashMap::default(), OutboundAliases::new(alias_maximum));
+        Self { in_flight, quota, last_id, sent: 0, blocked: None, aliases, finished: Vec::new() }
+    }
+
+    pub(crate) fn quota(&self) -> u16 {
+        self.quota
+    }
+
+    #[inline]
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    /// Sends a message, or keeps it for [`Self::unblock`]. No other message may be blocked.
+    #[inline]
+    pub(crate) fn send(&mut self, out: &mut Output, message: Outgoing) {
+        let qos = message.selection.qos;
+        let Some(id) = (if qos == QoS::AtMostOnce { Some(0) } else { self.free_id(&message.source) }) else {
+            return self.blocked = Some(Box::new(message));
+        };
+        let awaited = match &message.publication {
+            None => {
+                out.send(&Packet::PubRel(Ack::new(id, Reason::SUCCESS)));
+                Some(Awaited::Comp)
+            }
+            Some(encoded) => Publication::parse(encoded)
+                .filter(|publication| self.write(out, publication, &message.selection, id, message.dup))
+                .and([None, Some(Awaited::Ack), Some(Awaited::Rec)][qos as usize]),
+        };
+        let Some(awaited) = awaited else { return self.finished.extend(message.source.tag()) };
+        self.sent += 1;
+        self.in_flight.insert(id, Flight { source: message.source, awaited, number: self.sent });
+    }
+
+    #[inline]
+    pub(crate) fn unblock(&mut self, out: &mut Output) {
+        if let Some(message) = self.blocked.take() {
+            self.send(out, *message);
+        }
+    }
+
+    #[inline]
+    fn free_id(&mut self, source: &Source) -> Option<u16> {
+        if self.in_flight.len() >= usize::from(self.quota) {
+            return None;
+        }
+        let fixed = match source {
+            Source::Session { offset, .. } => Some((offset.0 % u64::from(QUEUE_IDS)) as u16 + 1),
+            Source::Retained(retained) => retained.id,
+            Source::Group { .. } => None,
+        };
+        if let Some(id) = fixed {
+            return (!self.in_flight.contains_key(&id)).then_some(id);
+        }
+        loop {
+            self.last_id = self.last_id.checked_add(1).unwrap_or(QUEUE_IDS + 1);
+            if !self.in_flight.contains_key(&self.last_id) {
+                return Some(self.last_id);
+            }
+        }
+    }
+
+    /// Encodes a `PUBLISH`. Returns false if the message has expired or is too large for the client.
+    #[inline]
+    pub(crate) fn write(
+        &mut self,
+        out: &mut Output,
+        publication: &Publication<'_>,
+        selection: &Selection,
+        id: u16,
+        dup: bool,
+    ) -> bool {
+        let message_expiry = match publication.expiry.map(|expiry| expiry.remaining(now_millis())) {
+            // A delivery that has begun is completed.
+            Some(None) if !dup => return false,
+            remaining => remaining.map(Option::unwrap_or_default),
+        };
+        let (topic, Selection { qos, retain, identifiers }) = (publication.topic.as_bytes(), selection);
+        let plain = PublishHead {
+            dup,
+            qos: *qos,
+            retain: *retain,
+            id,
+            topic,
+            topic_alias: None,
+            message_expiry,
+            subscription_ids: identifiers,
+            properties: publication.properties,
+        };
+        let (version, payload) = (out.version, publication.payload);
+        let fits = |head: &PublishHead<'_>| head.packet_size(version, payload.len()) <= out.max_packet_size;
+        let aliased = match self.aliases.get(topic) {
+            Some(alias) => Some(PublishHead { topic: &[], topic_alias: Some(alias), ..plain }),
+            None => self.aliases.unused().map(|alias| PublishHead { topic_alias: Some(alias), ..plain }),
+        };
+        let Some(head) = aliased.into_iter().chain([plain]).find(fits) else { return false };
+        if head.topic_alias.is_some() && !head.topic.is_empty() {
+            self.aliases.assign(topic);
+        }
+        head.encode(version, payload.len(), &mut out.buffer.tail);
+        out.buffer.tail.extend_from_slice(payload);
+        true
+    }
+
+    /// Ends a delivery with `PUBACK`, `PUBCOMP`, or a `PUBREC` that reports an error. An unknown identifier is ignored,
+    /// because it may be that of an earlier connection.
+    #[inline]
+    pub(crate) fn complete(&mut self, id: u16, packet: Awaited) -> Result<(), Fault> {
+        let Some(flight) = self.in_flight.remove(&id) else { return Ok(()) };
+        if flight.awaited != packet {
+            self.in_flight.insert(id, flight);
+            return Err(mismatch(id));
+        }
+        self.finished.extend(flight.source.tag());
+        Ok(())
+    }
+
+    /// Handles a successful `PUBREC`, which the client may repeat. Returns the delivery's source, if it is known.
+    pub(crate) fn on_received(&mut self, id: u16) -> Result<Option<&Source>, Fault> {
+        let Some(flight) = self.in_flight.get_mut(&id) else { return Ok(None) };
+        if flight.awaited == Awaited::Ack {
+            return Err(mismatch(id));
+        }
+        flight.awaited = Awaited::Comp;
+        Ok(Some(&flight.source))
+    }
+
+    /// The retained messages that are in flight or blocked, in the order in which they were taken.
+    pub(crate) fn unacknowledged_retained(&self) -> Vec<Unacknowledged> {
+        let in_flight = self.in_flight.iter().filter(|(id, _)| **id > QUEUE_IDS).filter_map(|(id, flight)| {
+            let Source::Retained(retained) = &flight.source else { return None };
+            let is_released = flight.awaited == Awaited::Comp;
+            Some((flight.number, Unacknowledged { id: Some(*id), is_released, ..(**retained).clone() }))
+        });
+        let mut all: Vec<_> = in_flight.collect();
+        all.sort_unstable_by_key(|(number, _)| *number);
+        if let Some(Outgoing { source: Source::Retained(blocked), .. }) = self.blocked.as_deref() {
+            all.push((0, (**blocked).clone()));
+        }
+        all.into_iter().map(|(_, retained)| retained).collect()
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        self.in_flight.shrink_to_fit();
+        self.finished.shrink_to_fit();
+    }
+}
+
+fn mismatch(id: u16) -> Fault {
+    Fault::protocol(format_args!("the acknowledgement of packet {id} does not fit its QoS or its state"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests {
+    use warren_mqtt::{MAX_PACKET_SIZE, PacketReader, Publish, Version};
+
+    use super::*;
+
+    fn message(offset: u64, topic: &str) -> Outgoing {
+        let publication = Some(Publication { topic, qos: 1, ..Publication::default() }.encode());
+        let selection = Selection { qos: QoS::AtLeastOnce, ..Selection::default() };
+        Outgoing { source: Source::Session { tag: offset, offset: Offset(offset) }, publication, selection, dup: false }
+    }
+
+    fn sent(out: &mut Output) -> Vec<Publish> {
+        let mut reader = PacketReader::client(out.version, MAX_PACKET_SIZE);
+        reader.buffer().extend_from_slice(&out.buffer.tail.split());
+        let publish = |packet| if let Packet::Publish(publish) = packet { publish } else { panic!("{packet:?}") };
+        std::iter::from_fn(|| reader.next_packet().unwrap()).map(publish).collect()
+    }
+
+    #[test]
+    fn a_message_waits_for_its_identifier_and_for_the_quota() {
+        let (mut outbound, mut out) = (Outbound::new(2, 0), Output::new(Version::V3_1_1));
+        let wrapped = 5 + u64::from(QUEUE_IDS);
+        outbound.send(&mut out, message(5, "a"));
+        outbound.send(&mut out, message(wrapped, "b"));
+        assert!(outbound.is_blocked() && outbound.complete(6, Awaited::Comp).is_err());
+        outbound.complete(6, Awaited::Ack).unwrap();
+        outbound.unblock(&mut out);
+        (1..=2).for_each(|later| outbound.send(&mut out, message(wrapped + later, "c")));
+        assert!(outbound.is_blocked());
+        assert_eq!(sent(&mut out).iter().map(|publish| publish.id).collect::<Vec<_>>(), [6, 6, 7]);
+        assert_eq!(outbound.finished, [5]);
+    }
+
+    #[test]
+    fn an_oversized_message_is_skipped_without_using_an_alias() {
+        let (mut outbound, mut out) = (Outbound::new(9, 1), Output::new(Version::V5));
+        out.max_packet_size = 16;
+        for (offset, topic) in (0..).zip(["much/too/long/for/the/client", "a", "b", "a"]) {
+            outbound.send(&mut out, message(offset, topic));
+        }
+        let packets = sent(&mut out);
+        let aliases: Vec<_> = packets.iter().map(|it| (it.topic_str(), it.properties.topic_alias())).collect();
+        assert_eq!(aliases, [("a", Some(1)), ("b", None), ("", Some(1))]);
+        assert_eq!(outbound.finished, [0]);
+    }
+}

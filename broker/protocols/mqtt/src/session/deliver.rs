@@ -1,0 +1,302 @@
+//! Sends messages from the session's queue, the groups' queues, direct subscriptions and the retained messages.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use warren_amqp::ShortStr;
+use warren_broker::mqtt::{Run, publication_of};
+use warren_clients::channel::{Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink};
+use warren_convert::mqtt::Publication;
+use warren_message::Message;
+use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};
+
+use super::Session;
+use super::steps::Step;
+use crate::acks::Acks;
+use crate::fault::Fault;
+use crate::outbound::{Outbound, Outgoing, Source};
+use crate::progress::{Next, POSITION, Progress, Ticket};
+use crate::replays::{Replays, Unacknowledged, Unfinished};
+use crate::subscriptions::{Options, Path, Selection, Subscriptions, qos};
+use crate::wire::Output;
+
+/// The consumer tag of the session's queue.
+pub(super) const SESSION_TAG: ShortStr = ShortStr::from_static("mqtt");
+
+/// The part of a session that the output of its channel changes.
+pub(super) struct State {
+    pub(super) subscriptions: Subscriptions,
+    pub(super) outbound: Outbound,
+    pub(super) progress: Progress,
+    pub(super) acks: Acks,
+    /// The `PUBREL` and `PUBCOMP` packets, each with the change that must be stored first.
+    pub(super) gated: VecDeque<(Ticket, Packet)>,
+    pub(super) replays: Replays,
+    /// The retained messages of the previous connection that are still to be resent.
+    resends: VecDeque<Unacknowledged>,
+    /// The steps that have yet to run.
+    pub(super) steps: VecDeque<Step>,
+    /// Set until a resumed session's progress is loaded, and during `SUBSCRIBE`: no message may precede its `SUBACK`, or a
+    /// retained message that could be older.
+    pub(super) is_paused: bool,
+    pub(super) is_closing: bool,
+    /// Whether the channel has delivered in this turn.
+    pub(super) has_deliveries: bool,
+    /// Whether the position must be read after a conflict.
+    must_read: bool,
+    /// A fault that was found while the channel was running.
+    pub(super) fault: Option<Fault>,
+}
+
+impl State {
+    pub(super) fn new(subscriptions: Subscriptions, outbound: Outbound, progress: Progress) -> Self {
+        Self {
+            subscriptions,
+            outbound,
+            progress,
+            acks: Acks::default(),
+            gated: VecDeque::new(),
+            replays: Replays::default(),
+            resends: VecDeque::new(),
+            steps: VecDeque::new(),
+            is_paused: false,
+            is_closing: false,
+            has_deliveries: false,
+            must_read: false,
+            fault: None,
+        }
+    }
+
+    /// Inserts steps before those that are waiting.
+    pub(super) fn push_steps(&mut self, steps: impl IntoIterator<Item = Step, IntoIter: DoubleEndedIterator>) {
+        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
+    }
+
+    #[inline]
+    fn may_send_retained(&self, out: &Output) -> bool {
+        out.has_room() && !self.outbound.is_blocked() && !self.is_paused && !self.is_closing
+    }
+
+    /// Whether a message from a queue or a direct subscription may be sent.
+    #[inline]
+    pub(super) fn may_send(&self, out: &Output) -> bool {
+        self.may_send_retained(out) && self.replays.is_empty() && self.resends.is_empty()
+    }
+
+    pub(super) fn send_gated(&mut self, out: &mut Output) {
+        while let Some((_, packet)) = self.gated.pop_front_if(|(ticket, _)| *ticket <= self.progress.stored()) {
+            out.send(&packet);
+        }
+    }
+
+    /// Decides how a message of the session's queue is sent, if at all.
+    #[inline]
+    fn select(&self, publication: &Publication<'_>, is_redelivered: bool) -> Option<Selection> {
+        self.subscriptions.select(publication, Path::Queue).or_else(|| {
+            // A delivery that has begun must be completed although its subscription has ended.
+            let is_orphan = is_redelivered && !self.subscriptions.matches(publication.topic);
+            is_orphan.then(|| Selection { qos: qos(publication.qos), ..Selection::default() })
+        })
+    }
+
+    #[inline]
+    fn outgoing(&mut self, delivery: &Delivery<'_>, place: Place) -> Option<Outgoing> {
+        let Delivery { consumer_tag, tag, redelivered: dup, .. } = *delivery;
+        let is_shared = *consumer_tag != SESSION_TAG;
+        let source = if is_shared { Source::Group { tag } } else { Source::Session { tag, offset: place.offset } };
+        if !is_shared && self.progress.is_released(place) {
+            let selection = Selection { qos: QoS::ExactlyOnce, ..Selection::default() };
+            return Some(Outgoing { source, publication: None, selection, dup });
+        }
+        let encoded = publication_of(&delivery.message)?;
+        let publication = Publication::parse(&encoded)?;
+        let selection = match is_shared {
+            true => self.subscriptions.of_group(consumer_tag)?.1.select(&publication),
+            false => self.select(&publication, dup)?,
+        };
+        // QoS 0 means at most once. In a group, the earlier delivery was probably to another client.
+        let is_repeated = dup && selection.qos == QoS::AtMostOnce;
+        (!is_repeated).then_some(Outgoing { source, publication: Some(encoded), selection, dup: dup && !is_shared })
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.outbound.shrink();
+        self.acks.shrink();
+        self.gated.shrink_to_fit();
+        self.resends.shrink_to_fit();
+        self.steps.shrink_to_fit();
+    }
+}
+
+/// The [`Sink`] of a session's channel.
+pub(super) struct Encoder<'a> {
+    pub(super) out: &'a mut Output,
+    pub(super) state: &'a mut State,
+}
+
+impl Sink for Encoder<'_> {
+    fn reply(&mut self, _: Reply<'_>) {}
+
+    #[inline]
+    fn deliver(&mut self, delivery: Delivery<'_>) {
+        self.state.has_deliveries = true;
+        match delivery.place.and_then(|place| self.state.outgoing(&delivery, place)) {
+            Some(message) => self.state.outbound.send(self.out, message),
+            None => self.state.outbound.finished.push(delivery.tag),
+        }
+    }
+
+    #[inline]
+    fn is_ready(&self) -> bool {
+        self.state.may_send(self.out)
+    }
+
+    fn confirm(&mut self, confirm: Confirm) {
+        self.state.acks.on_confirm(confirm);
+    }
+
+    /// MQTT has no mandatory publishes.
+    fn return_unroutable(&mut self, _: Message) {}
+
+    fn consumer_cancelled(&mut self, tag: ShortStr) {
+        if tag == SESSION_TAG {
+            self.state.fault = Some(Fault::new(Reason::ADMINISTRATIVE_ACTION, "the session's queue was deleted"));
+        } else if let Some((filter, _)) = self.state.subscriptions.of_group(&tag) {
+            self.state.steps.push_back(Step::Join(filter.clone()));
+        }
+    }
+
+    fn position(&mut self, answer: PositionAnswer) {
+        let state = &mut *self.state;
+        state.is_paused &= !state.progress.is_loading();
+        match state.progress.on_answer(answer) {
+            Ok(Next::Continue) => {}
+            Ok(Next::Read) => state.must_read = true,
+            Ok(Next::Resume(Unfinished { messages, replays })) => {
+                state.resends = messages.into();
+                replays.into_iter().for_each(|replay| state.replays.push(replay));
+            }
+            Err(fault) => (state.fault, state.is_closing) = (Some(fault), true),
+        }
+    }
+}
+
+impl Session {
+    /// Handles a successful `PUBREC`.
+    pub(super) fn on_received(&mut self, id: u16) -> Result<(), Fault> {
+        let State { outbound, progress, gated, .. } = &mut self.state;
+        let (ticket, reason) = match outbound.on_received(id)? {
+            Some(Source::Session { offset, .. }) => (progress.release(*offset), Reason::SUCCESS),
+            Some(_) => (progress.require(), Reason::SUCCESS),
+            // The message may be about to be resent, and an early PUBREL would turn it into a new one.
+            None if self.claim.session_present() => return Ok(()),
+            None => (Ticket::default(), Reason::PACKET_ID_NOT_FOUND),
+        };
+        gated.push_back((ticket, Packet::PubRel(Ack::new(id, reason))));
+        Ok(())
+    }
+
+    /// Sends as many messages as the client's quota and the output allow, and settles the finished deliveries.
+    pub(super) fn send_messages(&mut self) -> Result<(), Fault> {
+        self.state.send_gated(&mut self.wire.out);
+        if !self.state.is_closing {
+            self.state.outbound.unblock(&mut self.wire.out);
+        }
+        while self.state.may_send_retained(&self.wire.out) && self.send_retained() {}
+        if self.channel.is_some() {
+            self.with_channel(|channel, ctx, sink| {
+                channel.resume(ctx, sink);
+                // Settling may deliver further messages, which may be finished immediately.
+                let mut index = 0;
+                while let Some(&tag) = sink.state.outbound.finished.get(index) {
+                    index += 1;
+                    channel.settle(ctx, sink, tag, false, Disposition::Ack)?;
+                }
+                sink.state.outbound.finished.clear();
+                Ok(())
+            })??;
+        }
+        while self.state.may_send(&self.wire.out)
+            && let Some(run) = self.subscriber.as_ref().and_then(|subscriber| subscriber.take())
+        {
+            self.send_direct(&run);
+        }
+        Ok(())
+    }
+
+    /// Sends the next retained message. Returns false if there is none.
+    fn send_retained(&mut self) -> bool {
+        let (State { resends, replays, subscriptions, outbound, .. }, out) = (&mut self.state, &mut self.wire.out);
+        if let Some(resend) = resends.pop_front() {
+            let selection =
+                Selection { qos: qos(resend.qos), retain: true, identifiers: resend.identifier.into_iter().collect() };
+            let current = self.claim.get(&resend.topic).filter(|_| !resend.is_released);
+            let publication = current.map(|retained| retained.encoded.clone());
+            // If the message was deleted meanwhile, PUBREL frees the identifier at the client.
+            if publication.is_some() || selection.qos == QoS::ExactlyOnce && resend.id.is_some() {
+                let dup = resend.id.is_some();
+                outbound
+                    .send(out, Outgoing { source: Source::Retained(Box::new(resend)), publication, selection, dup });
+            }
+            return true;
+        }
+        let Some((filter, retained)) = replays.next(|filter| self.claim.matching(filter)) else { return false };
+        if let Some(options) = subscriptions.get(filter) {
+            let publication = retained.publication();
+            let selection = Options { retain_as_published: true, ..options }.select(&publication);
+            let source = Source::retained(publication.topic.into(), &selection);
+            outbound.send(out, Outgoing { source, publication: Some(retained.encoded.clone()), selection, dup: false });
+        }
+        true
+    }
+
+    #[inline]
+    fn send_direct(&mut self, run: &Run) {
+        let (State { subscriptions, outbound, .. }, out) = (&mut self.state, &mut self.wire.out);
+        if run.is_plain() && !subscriptions.has_individual() && run.max_len() <= out.max_packet_size {
+            let version = out.version;
+            return out.buffer.put(run.packets(version == Version::V5, |run| encode(run, version)));
+        }
+        for publication in run.publications() {
+            if let Some(selection) = subscriptions.select(&publication, Path::Direct) {
+                outbound.write(out, &publication, &selection, 0, false);
+            }
+        }
+    }
+
+    /// Sends the next request about the session's progress, if one is due.
+    pub(super) fn store_progress(&mut self) -> Result<(), Fault> {
+        self.save_when_drained();
+        if !self.state.must_read && !self.state.progress.needs_write() {
+            return Ok(());
+        }
+        let State { progress, outbound, resends, replays, subscriptions, must_read, .. } = &mut self.state;
+        let request = if std::mem::take(must_read) {
+            Some(PositionRequest::Read)
+        } else {
+            let messages = outbound.unacknowledged_retained().into_iter().chain(resends.iter().cloned()).collect();
+            let is_reliable = |filter| subscriptions.get(filter).is_some_and(|options| options.qos != QoS::AtMostOnce);
+            progress.write(&Unfinished::new(messages, replays.iter().filter(|replay| is_reliable(&replay.filter))))
+        };
+        request.map_or(Ok(()), |request| self.request_position(request))
+    }
+
+    pub(super) fn request_position(&mut self, request: PositionRequest) -> Result<(), Fault> {
+        self.with_channel(|channel, ctx, _| channel.request_position(ctx, &SESSION_TAG, POSITION, request))??;
+        Ok(())
+    }
+}
+
+/// The QoS 0 packets that all subscribers of one version can share.
+fn encode(run: &Run, version: Version) -> Bytes {
+    let mut packets = BytesMut::new();
+    for Publication { topic, properties, payload, .. } in run.publications() {
+        PublishHead { topic: topic.as_bytes(), properties, ..PublishHead::default() }.encode(
+            version,
+            payload.len(),
+            &mut packets,
+        );
+        packets.extend_from_slice(payload);
+    }
+    packets.freeze()
+}

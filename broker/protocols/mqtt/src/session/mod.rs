@@ -1,0 +1,396 @@
+//! Runs an open connection in turns. A turn processes one read or a batch of events, and ends with one batch of requests
+//! to the shards and one write to the client.
+//!
+//! Publishes and acknowledgements never wait for each other. Everything else is a sequence of [`Step`]s, and the next
+//! packet is taken when they have run.
+
+mod closing;
+mod deliver;
+mod publish;
+mod steps;
+mod subscribe;
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::io::AsyncReadExt;
+use tokio::time::Instant;
+use warren_broker::mqtt::Subscriber;
+use warren_buffer::WriteBuffer;
+use warren_clients::ChannelError;
+use warren_clients::channel::Channel;
+use warren_clients::connection::{Connection, Event, sleep_until};
+use warren_clients::context::{Context, QueueEvents};
+use warren_convert::mqtt::publisher_id;
+use warren_mqtt::{Packet, Reason};
+use warren_mqtt_state::{Claim, Eviction};
+
+use crate::MqttServer;
+use crate::fault::Fault;
+use crate::handshake::Opened;
+use crate::keep_alive::KeepAlive;
+use crate::outbound::{Awaited, MAX_IN_FLIGHT, Outbound};
+use crate::progress::Progress;
+use crate::subscriptions::{Subscriptions, is_shared};
+use crate::wire::{self, Wire};
+use closing::{Closing, End};
+use deliver::{Encoder, State};
+use publish::Inbound;
+use steps::{OnFailure, Step};
+
+/// The connection's only channel.
+const CHANNEL: u16 = 1;
+/// The maximum number of event batches in one turn.
+const MAX_BATCHES_PER_TURN: usize = 64;
+/// The socket is not read while this many packets wait for their answers.
+const MAX_UNANSWERED: usize = 65_536;
+
+/// A step that waits for the catalog or for other nodes. It returns the steps that follow it.
+type Task = BoxFuture<'static, Result<Vec<Step>, Fault>>;
+
+/// An open connection.
+pub(crate) struct Session {
+    server: Arc<MqttServer>,
+    wire: Wire,
+    connection: Connection,
+    claim: Claim,
+    client_id: Box<str>,
+    /// Whether the session outlives the connection.
+    is_persistent: bool,
+    /// Whether `CONNECT` asked for that, so that `DISCONNECT` may change the expiry.
+    may_change_expiry: bool,
+    has_queue: bool,
+    /// Opened for the first publish or consumer.
+    channel: Option<Box<Channel>>,
+    on_failure: OnFailure,
+    /// Set while the session has direct subscriptions.
+    subscriber: Option<Subscriber>,
+    state: State,
+    inbound: Inbound,
+    task: Option<Task>,
+    keep_alive: KeepAlive,
+    /// Set after a failed write. The input is still processed, because it may end with `DISCONNECT`.
+    is_broken: bool,
+    closing: Option<Box<Closing>>,
+}
+
+/// The input that starts a turn.
+enum Input {
+    Read(io::Result<usize>),
+    Written(io::Result<usize>),
+    Event(Event),
+    Task(Result<Vec<Step>, Fault>),
+    /// A direct message has arrived, or a retained message is committed.
+    Progress,
+    Evicted(Eviction),
+    Deadline,
+}
+
+impl Session {
+    pub(crate) fn new(server: Arc<MqttServer>, wire: Wire, opened: Opened) -> Self {
+        let Opened { connection, connect, claim, is_persistent, subscriptions } = opened;
+        let (config, properties, publisher) = (&server.config, &connect.properties, publisher_id(&connect.client_id));
+        let quota = properties.receive_maximum().unwrap_or(u16::MAX).min(config.prefetch).clamp(1, MAX_IN_FLIGHT);
+        let outbound =
+            Outbound::new(quota, properties.topic_alias_maximum().unwrap_or(0).min(config.topic_alias_maximum));
+        let mut state = State::new(Subscriptions::new(publisher), outbound, Progress::new(is_persistent));
+        if let Some(subscriptions) = &subscriptions {
+            state.steps.extend([Step::ConsumeSession, Step::LoadProgress]);
+            state.is_paused = true;
+            for (filter, options) in subscriptions {
+                if state.subscriptions.insert(filter, *options).is_none() && is_shared(filter) {
+                    state.steps.push_back(Step::Join(filter.clone()));
+                }
+            }
+        }
+        Self {
+            wire,
+            connection,
+            claim,
+            client_id: connect.client_id.as_str().into(),
+            is_persistent,
+            may_change_expiry: properties.session_expiry().is_some_and(|seconds| seconds > 0),
+            has_queue: subscriptions.is_some(),
+            channel: None,
+            on_failure: OnFailure::Close,
+            subscriber: None,
+            state,
+            inbound: Inbound::new(publisher),
+            task: None,
+            keep_alive: KeepAlive::new(connect.keep_alive, Instant::now()),
+            is_broken: false,
+            closing: None,
+            server,
+        }
+    }
+
+    pub(crate) async fn run(mut self: Box<Self>) {
+        loop {
+            // Each failure may leave work that closing completes, such as answers that are due.
+            while let Err(fault) = self.advance() {
+                if !self.fail(fault) {
+                    break;
+                }
+            }
+            self.end_turn();
+            if self.may_finish() {
+                break;
+            }
+            let input = self.next_input().await;
+            if let Err(fault) = self.on_input(input) {
+                self.fail(fault);
+            }
+        }
+        // Boxed so that the task of an open connection does not reserve memory for closing it.
+        Box::pin(self.finish()).await;
+    }
+
+    async fn next_input(&mut self) -> Input {
+        let (may_read, is_open) = (self.may_read(), self.closing.is_none());
+        let has_room = self.state.may_send(&self.wire.out);
+        let deadline = self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline));
+        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, inbound, task, .. } = self;
+        // The socket usually accepts a turn's output immediately, which saves polling the other sources.
+        if !out.buffer.is_empty() {
+            tokio::select! {
+                biased;
+                written = wire::write(&mut socket.writer, &mut out.buffer) => return Input::Written(written),
+                () = std::future::ready(()) => {}
+            }
+        }
+        let direct = async {
+            match subscriber {
+                Some(subscriber) => subscriber.ready(has_room).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            read = socket.reader.read_buf(packets.buffer()), if may_read => Input::Read(read),
+            written = wire::write(&mut socket.writer, &mut out.buffer), if !out.buffer.is_empty() => Input::Written(written),
+            event = connection.next_event() => Input::Event(event),
+            () = direct => Input::Progress,
+            () = poll_fn(|context| inbound.poll_retained(context)) => Input::Progress,
+            result = poll_fn(|context| task.as_mut().map_or(std::task::Poll::Pending, |task| task.poll_unpin(context))) => Input::Task(result),
+            eviction = poll_fn(|context| claim.poll_evicted(context)), if is_open => Input::Evicted(eviction),
+            () = sleep_until(deadline) => Input::Deadline,
+        }
+    }
+
+    fn on_input(&mut self, input: Input) -> Result<(), Fault> {
+        match input {
+            Input::Read(Ok(0)) => self.close(End::Lost("client unexpectedly closed the connection".to_owned())),
+            Input::Read(Err(error)) => self.close(End::Lost(error.to_string())),
+            Input::Read(Ok(bytes)) => {
+                self.connection.on_read(bytes);
+                self.keep_alive.on_activity(Instant::now());
+            }
+            Input::Written(Ok(bytes)) => {
+                if self.is_output_full() {
+                    self.keep_alive.on_activity(Instant::now());
+                }
+                self.connection.on_written(bytes);
+            }
+            Input::Written(Err(_)) => self.is_broken = true,
+            Input::Event(event) => self.on_event(event)?,
+            Input::Task(result) => {
+                self.task = None;
+                self.state.push_steps(result?);
+            }
+            Input::Progress => {}
+            Input::Evicted(eviction) => self.on_evicted(eviction)?,
+            Input::Deadline if self.closing.is_some() => self.abort(),
+            Input::Deadline => self.check_keep_alive()?,
+        }
+        Ok(())
+    }
+
+    /// Whether the current step waits.
+    #[inline]
+    fn is_waiting(&self) -> bool {
+        self.task.is_some() || self.is_channel_waiting() || self.state.progress.is_loading()
+    }
+
+    #[inline]
+    fn is_channel_waiting(&self) -> bool {
+        self.channel.as_ref().is_some_and(|channel| channel.is_waiting())
+    }
+
+    fn may_read(&self) -> bool {
+        self.closing.is_none()
+            && !self.is_waiting()
+            && self.connection.may_read()
+            && self.inbound.held_bytes() < self.connection.context.settings().publish_budget
+            && self.state.acks.len() + self.state.gated.len() < MAX_UNANSWERED
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.wire.out.buffer.len() >= self.connection.context.settings().output_budget
+    }
+
+    /// Does everything that is possible without waiting.
+    fn advance(&mut self) -> Result<(), Fault> {
+        if self.is_aborted() {
+            return Ok(());
+        }
+        self.state.fault.take().map_or(Ok(()), Err)?;
+        self.route_held()?;
+        self.take_packets()?;
+        self.route_held()?;
+        self.send_answers()?;
+        self.send_messages()?;
+        self.store_progress()?;
+        // A write that turns out to be unnecessary releases its packets immediately.
+        self.state.send_gated(&mut self.wire.out);
+        Ok(())
+    }
+
+    /// Runs steps, and processes further packets, until a step waits or the buffer is exhausted.
+    fn take_packets(&mut self) -> Result<(), Fault> {
+        while !self.is_waiting() {
+            if let Some(step) = self.state.steps.pop_front() {
+                self.run_step(step)?;
+                continue;
+            }
+            if self.wire.packets.is_publish_next() {
+                self.connection.mark_publisher();
+            }
+            if self.closing.is_some() || self.connection.is_paused() {
+                break;
+            }
+            let Some(packet) = self.wire.packets.next_packet()? else { break };
+            self.on_packet(packet)?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn on_packet(&mut self, packet: Packet) -> Result<(), Fault> {
+        match packet {
+            Packet::Publish(publish) => self.on_publish(publish)?,
+            Packet::PubRel(ack) => self.on_release(ack.id),
+            Packet::PubAck(ack) => self.state.outbound.complete(ack.id, Awaited::Ack)?,
+            Packet::PubRec(ack) if ack.reason.is_error() => self.state.outbound.complete(ack.id, Awaited::Rec)?,
+            Packet::PubRec(ack) => self.on_received(ack.id)?,
+            Packet::PubComp(ack) => self.state.outbound.complete(ack.id, Awaited::Comp)?,
+            Packet::Subscribe(subscribe) => self.on_subscribe(subscribe)?,
+            Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe)?,
+            Packet::PingReq => self.wire.out.send(&Packet::PingResp),
+            Packet::Disconnect(status) => self.on_disconnect(&status)?,
+            other => return Err(Fault::protocol(format_args!("unexpected {}", other.name()))),
+        }
+        Ok(())
+    }
+
+    fn end_turn(&mut self) {
+        if self.is_broken {
+            self.wire.out.buffer = WriteBuffer::default();
+        }
+        let pending = self.wire.out.buffer.len();
+        self.connection.end_turn(pending);
+        // Deliveries that produced no output must also reopen their window.
+        if std::mem::take(&mut self.state.has_deliveries) && pending == 0 {
+            self.connection.on_written(0);
+            self.connection.end_turn(0);
+        }
+    }
+
+    /// Calls the channel, which is opened first if necessary.
+    #[inline]
+    fn with_channel<T>(
+        &mut self,
+        call: impl FnOnce(&mut Channel, &mut Context, &mut Encoder<'_>) -> Result<T, ChannelError>,
+    ) -> Result<Result<T, ChannelError>, Fault> {
+        let ctx = &mut self.connection.context;
+        let channel = opened(&mut self.channel, ctx, &self.state)?;
+        Ok(call(channel, ctx, &mut Encoder { out: &mut self.wire.out, state: &mut self.state }))
+    }
+
+    /// Passes an event to the channel, if it is open.
+    #[inline]
+    fn notify_channel(
+        &mut self,
+        call: impl FnOnce(&mut Channel, &mut Context, &mut Encoder<'_>) -> Result<(), ChannelError>,
+    ) -> Result<(), Fault> {
+        if self.channel.is_none() {
+            return Ok(());
+        }
+        self.with_channel(call)?.or_else(|error| self.on_step_failed(error))
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), Fault> {
+        match event {
+            Event::Queues(first) => {
+                self.dispatch(first)?;
+                for _ in 1..MAX_BATCHES_PER_TURN {
+                    let Some(events) = self.connection.more_queue_events(self.wire.out.buffer.len()) else { break };
+                    self.dispatch(events)?;
+                }
+            }
+            Event::Proposal(result) => {
+                self.notify_channel(|channel, ctx, sink| channel.on_proposal(ctx, sink, result))?
+            }
+            // MQTT has no packet that announces an alarm or renews a token, and no direct reply-to.
+            Event::Alarm | Event::TokenRenewed(_) | Event::DirectReply(_) => {}
+            Event::Probe => self.connection.probe(&*self.wire.socket.reader),
+            Event::Tick | Event::CheckTimeouts => {
+                if let Some(channel) = &mut self.channel {
+                    channel.check_timeouts(&mut self.connection.context, Instant::now())?;
+                }
+                self.check_keep_alive()?;
+            }
+            Event::BarrierTimeout => self.notify_channel(|channel, ctx, sink| channel.poll_barrier(ctx, sink))?,
+            Event::Idle => {
+                self.wire.shrink();
+                self.state.shrink();
+                self.inbound.shrink();
+            }
+            Event::Report(request) => self.connection.send_report(request, self.channel.as_deref().into_iter()),
+            Event::Close(reason) => return Err(reason.into()),
+        }
+        Ok(())
+    }
+
+    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
+        events
+            .into_iter()
+            .try_for_each(|(_, event)| self.notify_channel(|channel, ctx, sink| channel.on_event(ctx, sink, event)))
+    }
+
+    fn check_keep_alive(&mut self) -> Result<(), Fault> {
+        let now = Instant::now();
+        // Silence does not count while the broker is not reading, unless the client has caused that.
+        if !self.may_read() && !self.is_output_full() {
+            self.keep_alive.on_activity(now);
+        }
+        match self.keep_alive.has_expired(now) && self.closing.is_none() {
+            true => Err(Fault::new(Reason::KEEP_ALIVE_TIMEOUT, "the client has missed its keep alive")),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The channel, which is opened if necessary.
+#[inline]
+fn opened<'a>(
+    channel: &'a mut Option<Box<Channel>>,
+    ctx: &mut Context,
+    state: &State,
+) -> Result<&'a mut Channel, Fault> {
+    Ok(match channel {
+        Some(channel) => channel,
+        None => channel.insert(open_channel(ctx, state.outbound.quota())?),
+    })
+}
+
+#[cold]
+fn open_channel(ctx: &mut Context, prefetch: u16) -> Result<Box<Channel>, Fault> {
+    let mut channel = Box::new(Channel::open(ctx, CHANNEL)?);
+    channel.enable_confirms()?;
+    channel.ignore_deleted_queues();
+    channel.deliver_unconverted();
+    channel.set_consumer_prefetch(prefetch.into());
+    Ok(channel)
+}

@@ -1,0 +1,211 @@
+//! The operations that may have to wait. The next step runs when the previous one has completed.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use warren_broker::mqtt::Subscriber;
+use warren_clients::ChannelError;
+use warren_clients::channel::{Channel, Consume, Delete};
+use warren_clients::context::Context;
+use warren_mqtt::Packet;
+use warren_mqtt_state::queues;
+
+use super::Session;
+use super::deliver::{Encoder, SESSION_TAG};
+use super::subscribe::Request;
+use crate::acks::Answer;
+use crate::bindings::Bindings;
+use crate::fault::Fault;
+use crate::replays::Replay;
+use crate::subscriptions::{Options, Path, group_tag, is_shared};
+
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    /// Starts the commits of a retained or QoS 2 publish.
+    Prepare(Answer, Bytes),
+    CreateQueue,
+    LoadProgress,
+    /// Consumes from the session's queue, which exists.
+    ConsumeSession,
+    /// Deletes the queue of this shared filter if its group has no members, so that a new group starts empty.
+    DropAbandonedGroup(String),
+    /// Authorizes the subscriptions, and stores those that need a queue.
+    Subscribe(Box<Request>),
+    /// Creates the queue of this shared filter if it is missing, and consumes from it.
+    Join(String),
+    ConsumeGroup(String),
+    /// Cancels the consumer of this shared filter.
+    Leave(String),
+    Add(String, Options),
+    Remove(String),
+    /// Waits until all nodes route to the direct self.state.subscriptions.
+    AwaitRoutes,
+    /// Waits until this node has all retained messages that are committed.
+    AwaitRetained,
+    /// Queues the retained messages of this filter.
+    Replay(String),
+    /// Sends `SUBACK` or `UNSUBACK`, and resumes the deliveries.
+    Reply(Packet),
+    Fail(Fault),
+}
+
+/// What follows an error of the channel's current operation.
+#[derive(Debug, Default)]
+pub(super) enum OnFailure {
+    #[default]
+    Close,
+    Ignore,
+    /// Joins this shared filter again if its queue was deleted meanwhile.
+    Rejoin(String),
+}
+
+impl Session {
+    pub(super) fn run_step(&mut self, step: Step) -> Result<(), Fault> {
+        match step {
+            Step::Prepare(answer, publication) => self.prepare(answer, publication)?,
+            Step::CreateQueue => {
+                let (bindings, is_persistent) = (self.bindings(true), self.is_persistent);
+                self.start(async move {
+                    Ok(bindings.create_queue(is_persistent).await.map(|()| vec![Step::ConsumeSession])?)
+                });
+            }
+            Step::LoadProgress => {
+                let request = self.state.progress.load();
+                self.request_position(request)?;
+            }
+            Step::ConsumeSession => {
+                self.has_queue = true;
+                let consume =
+                    Consume { queue: queues::session_queue(&self.client_id), tag: SESSION_TAG, ..Consume::default() };
+                self.operate(step, OnFailure::Close, |channel, ctx, sink| channel.consume(ctx, sink, consume))?;
+            }
+            Step::DropAbandonedGroup(ref filter) if self.is_abandoned(filter) => {
+                // The condition protects a member that has joined meanwhile.
+                let delete = Delete { name: queues::group_queue(filter), if_unused: true, ..Delete::default() };
+                self.operate(step, OnFailure::Ignore, |channel, ctx, sink| channel.delete_queue(ctx, sink, delete))?;
+            }
+            Step::Subscribe(request) => {
+                let bindings = self.bindings(request.needs_queue());
+                self.start(request.run(bindings));
+            }
+            Step::Join(filter) if self.state.subscriptions.get(&filter).is_some() => {
+                let bindings = self.bindings(false);
+                self.start(async move {
+                    Ok(bindings.create_group(&filter).await.map(|()| vec![Step::ConsumeGroup(filter)])?)
+                });
+            }
+            Step::DropAbandonedGroup(_) | Step::Join(_) => {}
+            Step::ConsumeGroup(ref filter) => {
+                let consume =
+                    Consume { queue: queues::group_queue(filter), tag: group_tag(filter), ..Consume::default() };
+                let on_failure = OnFailure::Rejoin(filter.clone());
+                self.operate(step, on_failure, |channel, ctx, sink| channel.consume(ctx, sink, consume))?;
+            }
+            Step::Leave(filter) => self.with_channel(|channel, ctx, sink| {
+                channel.cancel(ctx, sink, &group_tag(&filter));
+                Ok(())
+            })??,
+            Step::Add(filter, options) => {
+                let previous = self.state.subscriptions.insert(&filter, options);
+                self.update_subscriber(&filter, options.path);
+                if previous.is_none() && is_shared(&filter) {
+                    self.state.steps.push_front(Step::ConsumeGroup(filter));
+                }
+            }
+            Step::Remove(filter) => {
+                self.state.subscriptions.remove(&filter);
+                self.state.replays.cancel(&filter);
+                self.update_subscriber(&filter, Path::Queue);
+            }
+            Step::AwaitRoutes => {
+                if let Some(installed) = self.subscriber.as_ref().map(Subscriber::installed) {
+                    self.start(installed.map(|()| Ok(Vec::new())));
+                }
+            }
+            Step::AwaitRetained => self.start(self.claim.sync().map(|result| Ok(result.map(|()| Vec::new())?))),
+            Step::Replay(filter) => self.state.replays.push(Replay { filter, after: None }),
+            Step::Reply(packet) => {
+                self.wire.out.send(&packet);
+                self.state.is_paused = false;
+            }
+            Step::Fail(fault) => return Err(fault),
+        }
+        Ok(())
+    }
+
+    pub(super) fn start(&mut self, task: impl Future<Output = Result<Vec<Step>, Fault>> + Send + 'static) {
+        self.task = Some(task.boxed());
+    }
+
+    /// With `may_create_queue`, the connection of a clean session deletes that queue when it closes.
+    pub(super) fn bindings(&mut self, may_create_queue: bool) -> Bindings {
+        let topology = self.connection.context.topology(may_create_queue && !self.is_persistent && !self.has_queue);
+        Bindings {
+            topology,
+            exchange: self.server.config.exchange.clone(),
+            queue: queues::session_queue(&self.client_id),
+        }
+    }
+
+    /// Starts an operation of the channel. The step is put back if it has to wait for an authorization backend.
+    fn operate(
+        &mut self,
+        step: Step,
+        on_failure: OnFailure,
+        operation: impl FnOnce(&mut Channel, &mut Context, &mut Encoder<'_>) -> Result<(), ChannelError>,
+    ) -> Result<(), Fault> {
+        self.on_failure = on_failure;
+        let result = self.with_channel(operation)?;
+        if self.must_repeat(result.is_err())? {
+            self.state.steps.push_front(step);
+            return Ok(());
+        }
+        result.or_else(|error| self.on_step_failed(error))
+    }
+
+    /// See [`Channel::must_repeat`].
+    #[inline]
+    pub(super) fn must_repeat(&mut self, has_failed: bool) -> Result<bool, Fault> {
+        if !self.connection.context.has_remote_permissions() {
+            return Ok(false);
+        }
+        Ok(self.with_channel(|channel, ctx, _| Ok(channel.must_repeat(ctx, has_failed)))??)
+    }
+
+    #[cold]
+    pub(super) fn on_step_failed(&mut self, error: ChannelError) -> Result<(), Fault> {
+        let is_missing = match &error {
+            ChannelError::Operation(error) => error.is_not_found(),
+            error => matches!(error, ChannelError::QueueDeleted(_)),
+        };
+        match std::mem::take(&mut self.on_failure) {
+            OnFailure::Ignore => {}
+            OnFailure::Rejoin(filter) if is_missing => self.state.steps.push_front(Step::Join(filter)),
+            _ => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn is_abandoned(&self, filter: &str) -> bool {
+        let ctx = &self.connection.context;
+        let (catalog, vhost) = (ctx.broker().catalog(), &ctx.access().vhost);
+        catalog.queue_named(vhost, &queues::group_queue(filter)).is_ok()
+            && !queues::has_members(&catalog, vhost, &self.server.config.exchange, filter)
+    }
+
+    /// Starts or stops the direct delivery for a filter.
+    fn update_subscriber(&mut self, filter: &str, path: Path) {
+        self.claim.note_direct(filter, path == Path::Direct);
+        if !self.state.subscriptions.has_direct() || self.closing.is_some() {
+            return self.subscriber = None;
+        }
+        let (ctx, config) = (&self.connection.context, &self.server.config);
+        let subscriber = self.subscriber.get_or_insert_with(|| {
+            let (vhost, buffer) = (&ctx.access().vhost, config.subscriber_buffer.get() as usize);
+            Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer)
+        });
+        match path {
+            Path::Direct => subscriber.subscribe(filter),
+            Path::Queue => subscriber.unsubscribe(filter),
+        }
+    }
+}
