@@ -23,7 +23,7 @@ use crate::service::MqttState;
 use crate::state::{Connection, Retained};
 
 /// How long a listing waits for the newest records, before it shows the state that the node has.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most deletions in one append.
 const BATCH: usize = 1024;
 

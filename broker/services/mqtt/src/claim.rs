@@ -23,6 +23,7 @@ use crate::error::StateError;
 use crate::follower::Follower;
 use crate::queues::{find_session_queue, session_queue};
 use crate::record::{Ended, Id, Key, Opened, Record, StoredWill, User};
+use crate::retaining::Source;
 use crate::service::MqttState;
 use crate::state::{Eviction, Retained, Standing};
 
@@ -236,8 +237,9 @@ impl Claim {
     #[must_use]
     pub fn retain(&self, publication: &Publication<'_>) -> Pending<Result<(), StateError>> {
         let follower = &self.0.follower;
-        let records = follower.retained_records(publication, follower.next_id());
-        let appended = records.map(|records| follower.append(&records));
+        let source = Source::Publish(self.epoch());
+        let messages = follower.prepare_retained(&self.0.client_id, source, follower.next_id(), publication);
+        let appended = messages.map(|messages| follower.append_messages(messages));
         Box::pin(async move {
             match appended?.await {
                 Err(StreamError::TooLarge(text)) => Err(StateError::RetainedLimit(text)),
@@ -266,20 +268,6 @@ impl Claim {
     #[must_use]
     pub fn get(&self, topic: &str) -> Option<Arc<Retained>> {
         self.0.follower.state.read().retained.get(topic, clock::wall())
-    }
-}
-
-impl Follower {
-    /// The records that store a retained message. Messages in flight are not counted, so the limit can be exceeded by them.
-    pub(crate) fn retained_records(&self, publication: &Publication<'_>, id: Id) -> Result<Vec<Record>, StateError> {
-        let (vhost, limit) = (&self.vhost, self.node.settings.max_retained_size);
-        if self.state.read().retained.has_room_for(publication, limit) {
-            return Ok(Record::retain(publication, id));
-        }
-        self.node.counters.retained_rejected.fetch_add(1, Relaxed);
-        Err(StateError::RetainedLimit(format!(
-            "the retained messages of vhost '{vhost}' would exceed mqtt.max-retained-size of {limit} bytes"
-        )))
     }
 }
 

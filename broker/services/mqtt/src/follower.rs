@@ -107,7 +107,9 @@ impl Follower {
     async fn follow(self: Arc<Self>) {
         loop {
             match self.load_and_follow().await {
-                Ok(()) => warn!(vhost = self.vhost, "reloading MQTT's state: this node has fallen too far behind"),
+                Ok(()) => {
+                    warn!(vhost = self.vhost, "reloading MQTT's state: this node's copy may differ from the stream")
+                }
                 Err(error) => debug!(vhost = self.vhost, %error, "cannot read MQTT's state stream"),
             }
             self.applied.send_replace(None);
@@ -115,8 +117,15 @@ impl Follower {
         }
     }
 
-    /// Returns when the state has to be loaded again, because compaction may have removed unread tombstones.
+    /// The last epoch whose leader may have lacked committed records.
+    fn unclean_epoch(&self) -> Option<u64> {
+        self.node.broker.catalog().queue(self.stream.id()).map(|queue| queue.assignment.unclean.0)
+    }
+
+    /// Returns when the state has to be loaded again: compaction may have removed unread tombstones, or an unclean election
+    /// may have removed applied records.
     async fn load_and_follow(&self) -> Result<(), StreamError> {
+        let unclean = self.unclean_epoch();
         let (end, mut current_at) = (self.stream.bounds().await?.end, clock::wall());
         let (mut loading, mut from) = (Some(State::default()), Start::First);
         loop {
@@ -129,7 +138,7 @@ impl Follower {
                 other => other?,
             };
             let now = clock::wall();
-            if now.saturating_sub(current_at) > TOMBSTONE_RETENTION / 2 {
+            if now.saturating_sub(current_at) > TOMBSTONE_RETENTION / 2 || self.unclean_epoch() != unclean {
                 return Ok(());
             } else if fetched.next >= fetched.bounds.end {
                 current_at = now;

@@ -11,7 +11,8 @@
 //!
 //! - `record.rs`: the records and their encoding; `state`: the state machine
 //! - `service.rs`: starts and stops one follower per virtual host; `follower.rs`: reads and appends
-//! - `claim.rs`: the interface of a connection; `sweeper.rs`, `wills.rs`: the leader's work
+//! - `claim.rs`: the interface of a connection; `retaining.rs`: the order of its retained messages
+//! - `sweeper.rs`, `wills.rs`: the leader's work
 //! - `queues.rs`: the queues of sessions and shared subscriptions; `admin.rs`: listings and deletions for operators
 
 mod admin;
@@ -20,6 +21,7 @@ mod error;
 mod follower;
 pub mod queues;
 mod record;
+mod retaining;
 mod service;
 mod state;
 mod sweeper;

@@ -1,8 +1,8 @@
 //! The work of the node that leads a state stream: it ends the connections of dead processes, carries out the steps of
 //! the state machine, and deletes obsolete records and the queues of groups without members.
 //!
-//! A deposed sweeper does no harm. Its records are fenced by the leader's epoch, it deletes queues by ID, and queues drop
-//! repeated wills.
+//! A deposed sweeper does no harm. Its records are fenced by the leader's epoch, it deletes queues by ID, and queues and
+//! the state stream drop repeated wills.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -45,8 +45,8 @@ enum Done {
 
 /// A period in which this node leads the stream.
 #[derive(Clone, Copy)]
-pub(crate) struct Term<'a> {
-    pub(crate) follower: &'a Follower,
+struct Term<'a> {
+    follower: &'a Follower,
     epoch: u64,
 }
 
@@ -179,14 +179,14 @@ impl<'a> Term<'a> {
     }
 
     async fn carry_out(self, steps: Vec<Step>, queues: Vec<QueueId>) -> Result<(), StateError> {
-        let records = wills::publish(self, steps).await?;
+        let records = wills::publish(self.follower, steps).await?;
         let deleted = join_all(queues.into_iter().map(|queue| self.follower.node.delete_queue(queue))).await;
         deleted.into_iter().collect::<Result<(), _>>()?;
         self.write(&records).await
     }
 
     /// Appends records now. The result is ready when this node has applied them.
-    pub(crate) fn write(self, records: &[Record]) -> impl Future<Output = Result<(), StateError>> + use<'a> {
+    fn write(self, records: &[Record]) -> impl Future<Output = Result<(), StateError>> + use<'a> {
         let (follower, lineage) = (self.follower, self.follower.owner.lineage);
         // A restored stream remembers the producer of another lineage, whose epochs are unrelated.
         let name = bytes::Bytes::from(format!("sweeper-{:x}", lineage.0));

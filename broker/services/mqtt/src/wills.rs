@@ -19,8 +19,8 @@ use warren_mqtt::topic;
 use crate::error::StateError;
 use crate::follower::Follower;
 use crate::record::Record;
+use crate::retaining::Source;
 use crate::state::{DueWill, Step};
-use crate::sweeper::Term;
 
 /// A refusal has no reason. One that takes this long comes from an unavailable queue, and not from a full one.
 const SLOW_REFUSAL: Duration = Duration::from_secs(2);
@@ -30,8 +30,7 @@ const RETRY_PERIOD: u64 = 300_000;
 const WILLS: u128 = (u64::from_be_bytes(*b"mqttwill") as u128) << 64;
 
 /// Publishes the steps' wills. Returns the records of the steps that are complete.
-pub(crate) async fn publish(term: Term<'_>, steps: Vec<Step>) -> Result<Vec<Record>, StateError> {
-    let follower = term.follower;
+pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec<Record>, StateError> {
     let (node, mut records) = (&follower.node, Vec::new());
     let dropped = |client_id: &str, reason: &dyn std::fmt::Display| {
         node.counters.wills_dropped.fetch_add(1, Relaxed);
@@ -56,13 +55,15 @@ pub(crate) async fn publish(term: Term<'_>, steps: Vec<Step>) -> Result<Vec<Reco
     let mut retained = Vec::new();
     for (client_id, will, encoded, _) in &publishing {
         let publication = Publication::parse(encoded).filter(|publication| publication.retain);
-        match publication.map(|publication| follower.retained_records(&publication, will.connection)) {
-            Some(Ok(records)) => retained.extend(records),
+        match publication.map(|publication| {
+            follower.prepare_retained(client_id, Source::Will(will.epoch), will.connection, &publication)
+        }) {
+            Some(Ok(messages)) => retained.extend(messages),
             Some(Err(error)) => warn!(client_id = &**client_id, %error, "an MQTT will is published but not retained"),
             None => {}
         }
     }
-    term.write(&retained).await?;
+    follower.append_messages(retained).await?;
     let publications = publishing.iter().map(|(_, will, encoded, _)| (encoded.clone(), sender(follower, will)));
     let started = Instant::now();
     let outcomes =
