@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "The lag of consumer group {{ $labels.group }} in {{ $labels.topic }} keeps growing"
           runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/streams.md#consumer-groups"
+      - alert: WarrenRetainedMessagesNearLimit
+        expr: warren_mqtt_retained_bytes / ignoring (vhost) group_left warren_mqtt_retained_limit_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The retained MQTT messages of vhost {{ $labels.vhost }} are near their limit"
+          runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/mqtt-operations.md"
       - alert: WarrenStandbyIsBehind
         expr: warren_standby_lag_age_seconds > 30 or warren_standby_lag_messages > 100000 or warren_standby_unknown_queues > 0
         for: 5m

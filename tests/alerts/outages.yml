@@ -59,6 +59,22 @@ tests:
               summary: A certificate in soon.pem on a expires within two weeks
               runbook: Replace the file. The node reloads it within seconds, or logs why it keeps the old certificate.
 
+  - name: the retained messages of one vhost approach the limit
+    interval: 1m
+    input_series:
+      - {series: 'warren_mqtt_retained_bytes{job="warren", instance="a", vhost="full"}', values: 95x10}
+      - {series: 'warren_mqtt_retained_bytes{job="warren", instance="a", vhost="/"}', values: 50x10}
+      - {series: 'warren_mqtt_retained_limit_bytes{job="warren", instance="a"}', values: 100x10}
+      - {series: 'warren_mqtt_retained_limit_bytes{job="warren", instance="b"}', values: 100x10}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WarrenRetainedMessagesNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, instance: a, vhost: full}
+            exp_annotations:
+              summary: The retained MQTT messages of vhost full are near their limit
+              runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/mqtt-operations.md"
+
   - name: one consumer group falls behind while another catches up
     interval: 1m
     input_series:

@@ -12,6 +12,7 @@ import urllib.parse
 from api import GUEST, Endpoint, Request
 from client import Connection
 from cluster import eventually
+from devices import leave_session
 from rules import CALLER_PASSWORD, CALLERS, OURS, THEIRS
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
@@ -217,6 +218,8 @@ class Tenants:
             connection.channel().call("basic.consume", **consumer)
             eventually("listing the channel", lambda: first.get(tenant.fill("connections/$connection/channels")))
             self.observers[tenant.name] = open_connection(first.amqp, GUEST, tenant.fill("$vhost"))
+            if is_warren:
+                leave_session(first, tenant, "kept")
             tenant.values["node"] = first.get("nodes")[0]["name"]
             for endpoint in endpoints:
                 self.await_links(endpoint, tenant)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from api import OK, Endpoint, Reply, Request
+from devices import leave_session
 from fixtures import ALL, DIRECT, DURABLE, POLICY, RESET, TOPICS, URI, Tenant, message, publish, schedule, shovel, user
 from rules import (
     ADMINISTRATOR,
@@ -147,6 +148,10 @@ def scratch_user_connects(endpoint: Endpoint, tenant: Tenant, _: Caller) -> None
     tenant.connect(endpoint, "scratch-connection", (tenant.fill("$scratch-user"), SCRATCH_PASSWORD))
 
 
+def device_connects(endpoint: Endpoint, tenant: Tenant, _: Caller) -> None:
+    leave_session(endpoint, tenant, "scratch")
+
+
 PUBLIC = Rule(EVERYONE)
 ANY_TAG = Rule(MANAGEMENT)
 MONITORS = Rule(MONITORING)
@@ -166,6 +171,7 @@ LINK = Rule(POLICYMAKER, NOBODY, NOBODY)
 
 # Another user's connection is treated as if it did not exist.
 HIDDEN = Refusal("404", in_vhost(MANAGEMENT, MANAGEMENT))
+HIDDEN_IN_VHOST = Refusal("404", in_vhost(MANAGEMENT, NOBODY))
 # These pass the check of the route and then fail as bad requests.
 REFUSED_PUBLISH = Refusal("400", Rule(NOBODY, MANAGEMENT, ADMINISTRATOR))
 INVALID_LINK = Refusal("400", CONFIGURE)
@@ -411,6 +417,19 @@ WARREN_ONLY = [
     get("stream/super-streams/$vhost", OBSERVE, shows="$super-stream"),
     put(SCRATCH_STREAM.path, SCRATCH_STREAM.body, USE, needs=(Request("DELETE", SCRATCH_STREAM.path),), creates_once=True),
     delete(SCRATCH_STREAM.path, USE, needs=(Request("DELETE", SCRATCH_STREAM.path), SCRATCH_STREAM)),
+    get("mqtt/sessions", ANY_TAG),
+    get("mqtt/sessions/$vhost", OBSERVE),
+    get("mqtt/sessions/$vhost/$kept-device", MONITOR, shows="$user", refused_as=HIDDEN_IN_VHOST),
+    get("mqtt/subscriptions", ANY_TAG),
+    get("mqtt/subscriptions/$vhost", OBSERVE),
+    get("mqtt/subscriptions/$vhost/$kept-device", OBSERVE),
+    get("mqtt/retained", ANY_TAG, lists=("$payload-kept", NOBODY)),
+    get("mqtt/retained/$vhost", READ_SETTINGS),
+    get("mqtt/retained/$vhost/$payload-kept", USE, shows="$payload"),
+    delete("mqtt/sessions/$vhost/$scratch-device", ADMINISTER, needs=(device_connects,), refused_as=HIDDEN_IN_VHOST),
+    delete("mqtt/subscriptions/$vhost/$scratch-device?filter=$scratch-filter", ADMINISTER, needs=(device_connects,),
+           refused_as=HIDDEN_IN_VHOST),
+    delete("mqtt/retained/$vhost?filter=missing", USE),
     get("consumer-groups", ANY_TAG, lists=("$group", MONITORING)),
     get("consumer-groups/$vhost", OBSERVE, shows="$group"),
     get("consumer-groups/$vhost/$group", OBSERVE, shows="$super-stream"),
@@ -460,6 +479,7 @@ WARREN_ONLY = [
         "traces?vhost=theirs-vhost&id=theirs-traced-message",
         "connection-names?numbers=" + ",".join(map(str, range(20))),
         "scheduled?vhost=$vhost&exchange=$delayed-exchange", "groups?vhost=$vhost&name=$queue", "consumer-groups",
+        "mqtt-subscriptions",
         "brought?vhost=theirs-vhost&name=theirs-queue&cluster=1&queue=1")),
     delete("local/clients?user=missing", NODES_ONLY),
     delete("local/links?kind=shovel&vhost=theirs-vhost&name=missing", NODES_ONLY),

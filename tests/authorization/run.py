@@ -6,6 +6,7 @@ import signal
 import sys
 import urllib.parse
 
+import devices
 import methods
 import recording
 import routes
@@ -78,7 +79,7 @@ def check(words: list[str]) -> bool:
     cases = [case for case in CASES if not words or any(word in case.name for word in words)]
     if not cases:
         sys.exit(f"no case has any of these in its name: {', '.join(words)}")
-    with Cluster() as cluster:
+    with Cluster(None, 3, None, devices.LISTENER) as cluster:
         endpoints = endpoints_of(cluster)
         problems = [f"{name}: has no case" for name in uncovered_routes(endpoints[0]) + methods.uncovered()]
         matrix = run(cases, endpoints, is_warren=True)

@@ -26,7 +26,8 @@ export class Cluster {
     const cluster = new Cluster();
     cluster.program = program;
     cluster.data = await mkdtemp(join(process.env.TMPDIR ?? tmpdir(), 'warren-page.'));
-    await cluster.up('--nodes', '3', '--amqp-port', '0', '--http-port', '0', '--set', 'stomp.listen=127.0.0.1:0');
+    const listeners = ['stomp', 'mqtt'].flatMap((protocol) => ['--set', `${protocol}.listen=127.0.0.1:0`]);
+    await cluster.up('--nodes', '3', '--amqp-port', '0', '--http-port', '0', ...listeners);
     return cluster;
   }
 

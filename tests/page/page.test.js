@@ -1,6 +1,8 @@
 // Tests the management page in a real browser against a three-node cluster.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
 
@@ -85,6 +87,43 @@ test('a consumer group shows its lag, and can be reset and deleted', async () =>
   await button('Delete group').click();
   await page.getByText('No consumer groups.').waitFor();
   await cluster.api('DELETE', 'stream/super-streams/%2F/events');
+});
+
+test('MQTT sessions, subscriptions and retained messages are listed and deleted', async () => {
+  await cluster.api('PUT', 'vhosts/devices', {});
+  await cluster.api('PUT', 'permissions/devices/guest', { configure: '.*', write: '.*', read: '.*' });
+  const { listeners } = await cluster.api('GET', 'overview');
+  const text = (value) => [0, Buffer.byteLength(value), ...Buffer.from(value)];
+  const packet = (type, ...body) => Buffer.from([type, body.length, ...body]);
+  const device = connect(listeners.find((listener) => listener.protocol === 'mqtt').port, '127.0.0.1');
+  // CONNECT to a persistent session, SUBSCRIBE, and a retained PUBLISH.
+  for (const request of [
+    packet(0x10, ...text('MQTT'), 4, 0xc0, 0, 0, ...text('meter'), ...text('devices:guest'), ...text('guest')),
+    packet(0x82, 0, 1, ...text('commands/#'), 1),
+    packet(0x33, ...text('site/7'), 0, 2, ...Buffer.from(HOSTILE)),
+  ]) {
+    device.write(request);
+    await once(device, 'data');
+  }
+  const remove = async (subject, empty) => {
+    await button(`Delete ${subject}`).waitFor();
+    assert.deepEqual(await accessibilityViolations(page), []);
+    await button(`Delete ${subject}`).click();
+    await dialog().getByRole('button', { name: 'Delete', exact: true }).click();
+    await page.getByText(empty).waitFor();
+  };
+  await view(page, base(), 'mqtt/retained');
+  await page.getByRole('button', { name: 'site/7', exact: true }).click();
+  assert.equal(await dialog().locator('pre').innerText(), HOSTILE);
+  await page.keyboard.press('Escape');
+  await remove('retained message site/7', 'No retained messages');
+  await button('Subscriptions').click();
+  await remove('subscription commands/# of meter', 'No MQTT subscriptions.');
+  await button('Sessions').click();
+  await remove('session meter', 'No MQTT sessions.');
+  device.destroy();
+  // Later tests count the queues, and the state stream ends only with its virtual host.
+  await cluster.api('DELETE', 'vhosts/devices');
 });
 
 test('a queue with message groups lists the deepest and the oldest', async () => {

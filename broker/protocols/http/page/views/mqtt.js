@@ -44,7 +44,9 @@ const deletion = (subject, consequences, remove, isPossible = () => true) => ({
           await remove(row);
         },
       });
-    return isPossible(row) && h('button', { class: 'risky', 'aria-label': `Delete ${subject(row)}`, onclick }, 'Delete…');
+    return (
+      isPossible(row) && h('button', { class: 'risky', 'aria-label': `Delete ${subject(row)}`, onclick }, 'Delete…')
+    );
   },
 });
 
@@ -56,7 +58,10 @@ async function showPayload(row) {
     return {};
   });
   if (payload === undefined) return;
-  const about = [encoding === 'base64' && h('p', null, 'The payload is shown in Base64.'), h('pre', { tabindex: 0 }, payload)];
+  const about = [
+    encoding === 'base64' && h('p', null, 'The payload is shown in Base64.'),
+    h('pre', { tabindex: 0 }, payload),
+  ];
   dialog.ask({ title: row.name, about, wide: true });
 }
 
@@ -138,12 +143,20 @@ export default function mqtt(wanted = '') {
   const kind = Object.hasOwn(LISTS, wanted) ? wanted : 'sessions';
   const { title, empty, columns } = /** @type {(typeof LISTS)[string]} */ (LISTS[kind]);
   const tab = (/** @type {[string, {title: string}]} */ [name, one]) =>
-    h('button', { 'aria-pressed': String(name === kind), onclick: () => (location.hash = to(['mqtt', name])) }, one.title);
+    h(
+      'button',
+      { 'aria-pressed': String(name === kind), onclick: () => (location.hash = to(['mqtt', name])) },
+      one.title,
+    );
   return {
     title: 'MQTT',
     load: () => paged(who.vhost ? path`mqtt/${kind}/${who.vhost}` : `mqtt/${kind}`, ORDER),
     show: (/** @type {any} */ answer) => [
-      h('div', { class: 'acts' }, h('div', { class: 'choice', role: 'group', 'aria-label': 'List' }, Object.entries(LISTS).map(tab))),
+      h(
+        'div',
+        { class: 'acts' },
+        h('div', { class: 'choice', role: 'group', 'aria-label': 'List' }, Object.entries(LISTS).map(tab)),
+      ),
       list({
         of: `MQTT ${title.toLowerCase()}`,
         columns,
