@@ -420,6 +420,12 @@ versus-protocols: build ## Benchmark AMQP 0-9-1, AMQP 1.0 and STOMP beside Rabbi
 	@deploy/prerequisites.sh java
 	tests/versus/protocols.sh "$(WARREN)" $(OPTIONS)
 
+.PHONY: versus-mqtt
+versus-mqtt: build ## Benchmark MQTT beside RabbitMQ 4.2 and Mosquitto (needs micromamba; OPTIONS="--scenario idle --broker warren")
+	@deploy/prerequisites.sh python
+	@deploy/prerequisites.sh mqtt
+	tests/versus/mqtt.sh "$(WARREN)" $(OPTIONS)
+
 .PHONY: versus
 versus: build ## Compare speed and failover with RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)
 	@deploy/prerequisites.sh python

@@ -135,7 +135,7 @@ enum Command {
     Recover(recover::Args),
     /// List the messages that were set aside after an unclean takeover.
     Salvage(salvage::Args),
-    /// Measure throughput and latency of any AMQP 0-9-1, AMQP 1.0 or STOMP broker.
+    /// Measure throughput and latency of any AMQP 0-9-1, AMQP 1.0, STOMP or MQTT broker.
     Bench(Box<bench::Args>),
     /// Inject faults into a local cluster under load, and account for every message.
     Drill(drill::Args),

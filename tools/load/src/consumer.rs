@@ -22,7 +22,7 @@ pub struct ConsumerPlan {
     pub is_stream: bool,
     /// Whether it reconnects at all.
     pub reconnect: bool,
-    /// The queue to consume from.
+    /// The queue to consume from, or an MQTT topic filter.
     pub queue: ShortStr,
     /// Limit of unacknowledged messages; 0 is no limit.
     pub prefetch: u16,
@@ -82,6 +82,7 @@ impl Consumer {
             outcome: ConsumerOutcome::default(),
         };
         let mut client = consumer.connect().await?;
+        consumer.shared.consumers.fetch_add(1, Ordering::Relaxed);
         loop {
             let error = match consumer.consume(&mut *client).await {
                 Ok(()) => break,

@@ -1,4 +1,4 @@
-//! A load generator for any AMQP 0-9-1, AMQP 1.0 or STOMP broker, used by `warren bench` and by
+//! A load generator for any AMQP 0-9-1, AMQP 1.0, STOMP or MQTT broker, used by `warren bench` and by
 //! drills. Of the broker's code it uses only the clients and codecs.
 //!
 //! Each publisher and consumer is a task with one connection and one channel. It reads and writes
@@ -11,6 +11,8 @@ mod consumer;
 mod deliveries;
 mod endpoints;
 mod error;
+mod fan_out;
+mod fleet;
 mod groups;
 mod meter;
 mod mover;
@@ -24,6 +26,8 @@ mod topology;
 pub use consumer::{Consumer, ConsumerOutcome, ConsumerPlan};
 pub use deliveries::{BitSet, Deliveries, Missing, Seen};
 pub use error::LoadError;
+pub use fan_out::{FanOut, FanOutReport};
+pub use fleet::{Fleet, FleetPlan, FleetReport};
 pub use groups::Groups;
 pub use meter::{Counts, Gap, Latencies, Quantiles, Shared};
 pub use mover::{Moved, Mover, MoverPlan};

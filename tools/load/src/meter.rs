@@ -102,6 +102,8 @@ pub struct Shared {
     pub stop_publishing: AtomicBool,
     /// Tells consumers to stop.
     pub stop_consuming: AtomicBool,
+    /// Consumers that have made their first connection.
+    pub consumers: AtomicU64,
     /// Messages sent.
     pub attempted: AtomicU64,
     /// Messages confirmed.
@@ -122,6 +124,7 @@ impl Shared {
             measuring: AtomicBool::new(false),
             stop_publishing: AtomicBool::new(false),
             stop_consuming: AtomicBool::new(false),
+            consumers: AtomicU64::new(0),
             attempted: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
             delivered: AtomicU64::new(0),

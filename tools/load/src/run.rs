@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::task::JoinSet;
+use warren_amqp::ShortStr;
 use warren_amqp::uri::Uri;
 
 use super::consumer::{Consumer, ConsumerOutcome, ConsumerPlan};
@@ -158,6 +159,13 @@ impl Workload {
         Ok(report)
     }
 
+    /// The queue of a consumer. MQTT consumers of the same topic share a subscription, so that they compete.
+    fn source_of(&self, number: usize) -> ShortStr {
+        let queue = self.topology.queue_of(number);
+        let is_shared = self.protocol == Protocol::Mqtt && self.consumers > self.topology.queues;
+        if is_shared { ShortStr::truncated(&format!("$share/bench/{queue}")) } else { queue }
+    }
+
     fn uris_from(&self, number: usize) -> Vec<Uri> {
         let count = self.uris.len().max(1);
         self.uris.iter().cycle().skip(number % count).take(count).cloned().collect()
@@ -188,24 +196,30 @@ impl Run<'_> {
         }
     }
 
-    fn start_consumers(&mut self) {
+    async fn start_consumers(&mut self) -> Result<(), LoadError> {
         for number in 0..self.workload.consumers {
             let plan = ConsumerPlan {
                 protocol: self.workload.protocol,
                 uris: self.workload.uris_from(2 * number + 1),
                 is_stream: self.workload.topology.has_streams(),
                 reconnect: false,
-                queue: self.workload.topology.queue_of(number),
+                queue: self.workload.source_of(number),
                 prefetch: self.workload.prefetch,
                 no_ack: self.workload.no_ack,
                 timeout: self.workload.timeout,
             };
             self.consumers.spawn(Consumer::run(plan, Arc::clone(&self.shared), Vec::new()));
         }
+        // A topic discards the messages that precede its subscription.
+        let awaited = if self.workload.protocol == Protocol::Mqtt { self.workload.consumers as u64 } else { 0 };
+        while self.shared.consumers.load(Ordering::Relaxed) < awaited {
+            self.wait(POLL_INTERVAL).await?;
+        }
+        Ok(())
     }
 
     async fn timed(mut self, warm_up: Duration, measured: Duration) -> Result<Report, LoadError> {
-        self.start_consumers();
+        self.start_consumers().await?;
         self.start_publishers(None);
         self.wait(warm_up).await?;
         self.shared.measuring.store(true, Ordering::Relaxed);
@@ -220,7 +234,7 @@ impl Run<'_> {
 
     async fn counted(mut self, messages: u64) -> Result<Report, LoadError> {
         self.shared.measuring.store(true, Ordering::Relaxed);
-        self.start_consumers();
+        self.start_consumers().await?;
         let begin = self.shared.counts();
         self.start_publishers(Some(messages));
         let confirmed = self.until_published().await?;
@@ -234,7 +248,7 @@ impl Run<'_> {
         self.start_publishers(Some(messages));
         let filled = self.until_published().await?;
         let draining = self.shared.counts();
-        self.start_consumers();
+        self.start_consumers().await?;
         let drained = self.drain().await?;
         Ok(self.report(begin, filled, draining, drained))
     }

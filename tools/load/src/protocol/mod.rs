@@ -2,6 +2,7 @@
 
 mod amqp091;
 mod amqp10;
+pub(crate) mod mqtt;
 mod stomp;
 
 use std::ops::RangeInclusive;
@@ -25,6 +26,8 @@ pub enum Protocol {
     Amqp10,
     /// STOMP 1.2, with destinations of the form `/amq/queue/NAME`.
     Stomp,
+    /// MQTT 5, with the topic `NAME`. Messages are stored only once their consumer has subscribed.
+    Mqtt,
 }
 
 type Closing = Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send>>;
@@ -78,6 +81,7 @@ pub(crate) async fn sender(
         Protocol::Amqp091 => Box::new(amqp091::Publishing::open(endpoints.connect().await?, plan, groups).await?),
         Protocol::Amqp10 => Box::new(amqp10::Publishing::open(endpoints.socket().await?, plan).await?),
         Protocol::Stomp => Box::new(stomp::Publishing::open(endpoints.socket().await?, plan).await?),
+        Protocol::Mqtt => Box::new(mqtt::Publishing::open(endpoints.socket().await?, plan).await?),
     })
 }
 
@@ -86,5 +90,6 @@ pub(crate) async fn receiver(endpoints: &Endpoints, plan: &ConsumerPlan) -> Resu
         Protocol::Amqp091 => Box::new(amqp091::Consuming::open(endpoints.connect().await?, plan).await?),
         Protocol::Amqp10 => Box::new(amqp10::Consuming::open(endpoints.socket().await?, plan).await?),
         Protocol::Stomp => Box::new(stomp::Consuming::open(endpoints.socket().await?, plan).await?),
+        Protocol::Mqtt => Box::new(mqtt::Consuming::open(endpoints.socket().await?, plan).await?),
     })
 }

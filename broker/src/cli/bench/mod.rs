@@ -1,4 +1,6 @@
-//! `warren bench`: measures the speed of any AMQP 0-9-1, AMQP 1.0 or STOMP broker.
+//! `warren bench`: measures the speed of any AMQP 0-9-1, AMQP 1.0, STOMP or MQTT broker.
+
+mod mqtt;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,6 +17,9 @@ use warren_replication::plural;
 use super::error::ValueError;
 use super::{CliError, client, output};
 
+/// The options that have no meaning for a fan-out or for idle connections.
+const QUEUE_OPTIONS: [&str; 7] = ["publishers", "consumers", "queues", "prefetch", "no_ack", "rate", "messages"];
+
 /// What to measure.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -27,7 +32,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "URI", default_value = "amqp://guest:guest@127.0.0.1:5672", value_parser = uri)]
     uri: Vec<Uri>,
     /// The protocol of publishers and consumers. AMQP 1.0 uses the addresses /queues/NAME. STOMP uses the destinations
-    /// /amq/queue/NAME and URIs such as stomp://guest:guest@127.0.0.1:61613.
+    /// /amq/queue/NAME and URIs such as stomp://guest:guest@127.0.0.1:61613. MQTT 5 uses the topics NAME, URIs such as
+    /// mqtt://guest:guest@127.0.0.1:1883, and QoS 1 with persistent sessions unless --window is 0 or --no-ack is set.
     #[arg(long, default_value = "amqp091", value_parser = protocol())]
     protocol: Protocol,
     /// The AMQP 0-9-1 URI at which the queues are declared and deleted. Default: the first --uri, except with STOMP.
@@ -84,6 +90,16 @@ pub(super) struct Args {
     /// shovels. Each message is acknowledged after its copy is confirmed.
     #[arg(long = "move", value_name = "FROM=TO", requires = "messages", value_parser = queues)]
     moves: Option<(String, String)>,
+    /// MQTT only: publish with QoS 0 to this many subscribers, which each receive every message. The publisher stays at
+    /// most --window messages ahead of the slowest one.
+    #[arg(long, value_name = "N", conflicts_with_all = QUEUE_OPTIONS, value_parser = clap::value_parser!(u32).range(1..))]
+    fan_out: Option<u32>,
+    /// MQTT only: connect this many idle subscribers to the first --uri, --window at a time, and hold them for --duration.
+    /// If connections are lost meanwhile, measure the time to reconnect to the other URIs, up to --patience,
+    /// and print a second report.
+    #[arg(long, value_name = "N", conflicts_with_all = QUEUE_OPTIONS, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(conflicts_with_all = ["fan_out", "size", "warm_up", "queue_prefix"])]
+    idle: Option<u32>,
     /// The queue type (x-queue-type).
     #[arg(long, value_name = "TYPE")]
     queue_type: Option<String>,
@@ -120,8 +136,20 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.protocol == Protocol::Stomp && args.declare_uri.is_none() && !args.predeclared {
         return Err(CliError::Usage("--protocol stomp needs --declare-uri or --predeclared".to_owned()));
     }
-    if let Some((from, to)) = &args.moves {
-        return move_messages(args, from, to);
+    let declares = args.declare_uri.is_some() || !workload.topology.arguments.is_empty() || args.transient || args.keep;
+    if args.protocol == Protocol::Mqtt && (declares || args.fill.is_some()) {
+        return Err(CliError::Usage(
+            "--protocol mqtt declares no queues, so their options and --fill do not apply".to_owned(),
+        ));
+    }
+    if args.fan_out.or(args.idle).is_some() && (args.protocol != Protocol::Mqtt || args.window == 0) {
+        return Err(CliError::Usage("--fan-out and --idle need --protocol mqtt and a --window above 0".to_owned()));
+    }
+    match (&args.moves, args.fan_out, args.idle) {
+        (Some((from, to)), ..) => return move_messages(args, from, to),
+        (_, Some(subscribers), _) => return mqtt::fan_out(args, subscribers),
+        (.., Some(clients)) => return mqtt::idle(args, clients),
+        (None, None, None) => {}
     }
     let report = runtime()?.block_on(workload.run(rand::random()))?;
     let document = Document { workload: Summary::of(args), report: &report };
@@ -166,7 +194,12 @@ fn workload(args: &Args) -> Workload {
     Workload {
         uris: args.uri.clone(),
         protocol: args.protocol,
-        declare_at: args.declare_uri.as_ref().or(args.uri.first()).filter(|_| !args.predeclared).cloned(),
+        declare_at: args
+            .declare_uri
+            .as_ref()
+            .or(args.uri.first())
+            .filter(|_| !args.predeclared && args.protocol != Protocol::Mqtt)
+            .cloned(),
         topology: Topology {
             prefix: args.queue_prefix.clone(),
             queues: args.queues as usize,
@@ -272,20 +305,24 @@ fn show(args: &Args, report: &Report) -> Result<(), CliError> {
 }
 
 fn protocol() -> impl TypedValueParser<Value = Protocol> {
-    PossibleValuesParser::new(["amqp091", "amqp10", "stomp"]).map(|name| match name.as_str() {
+    PossibleValuesParser::new(["amqp091", "amqp10", "stomp", "mqtt"]).map(|name| match name.as_str() {
         "amqp10" => Protocol::Amqp10,
         "stomp" => Protocol::Stomp,
+        "mqtt" => Protocol::Mqtt,
         _ => Protocol::Amqp091,
     })
 }
 
-/// Parses a URI. Those of STOMP have the form of AMQP's, with other schemes and default ports.
+/// Parses a URI. Those of STOMP and MQTT have the form of AMQP's, with other schemes and default ports.
 fn uri(argument: &str) -> Result<Uri, ValueError> {
     let text = client::text_or_file(argument)?;
-    let Some(rest) = text.strip_prefix("stomp") else { return Ok(text.parse()?) };
+    let schemes = [("stomp", 61613, 61614), ("mqtt", 1883, 8883)];
+    let other =
+        schemes.into_iter().find_map(|(scheme, port, tls_port)| Some((text.strip_prefix(scheme)?, port, tls_port)));
+    let Some((rest, port, tls_port)) = other else { return Ok(text.parse()?) };
     let mut uri: Uri = format!("amqp{rest}").parse()?;
     if let Some((host, _)) = uri.authority.rsplit_once(':').filter(|_| !rest.contains(&uri.authority)) {
-        uri.authority = format!("{host}:{}", if uri.tls.is_some() { 61614 } else { 61613 });
+        uri.authority = format!("{host}:{}", if uri.tls.is_some() { tls_port } else { port });
     }
     Ok(uri)
 }
@@ -328,10 +365,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stomp_uris_have_their_own_default_ports() {
+    fn stomp_and_mqtt_uris_have_their_own_default_ports() {
         let authorities =
             ["stomp://u:p@h", "stomps://h/v", "stomp://h:5672", "amqp://h"].map(|it| uri(it).unwrap().authority);
         assert_eq!(authorities, ["h:61613", "h:61614", "h:5672", "h:5672"]);
+        assert_eq!(["mqtt://h", "mqtts://h"].map(|it| uri(it).unwrap().authority), ["h:1883", "h:8883"]);
     }
 
     #[test]
