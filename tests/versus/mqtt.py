@@ -161,17 +161,21 @@ def idle(broker: Broker, given: argparse.Namespace) -> Iterator[tuple[str, float
         yield "connect", report["seconds"] if report["connected"] == count else late(report)
         if report["connected"] < count:
             return
+        if report["lost"]:
+            log(f"  {report['lost']:,} connections were lost and made again")
         time.sleep(SETTLE)
         added = [(now - then) / count / 1024 for now, then in zip(broker.memory(), before, strict=True)]
-        yield "node memory", added[0]
-        yield "cluster memory", sum(added)
         if len(broker.pids) > 1:
             killed = time.monotonic()
             os.kill(broker.pids[0], signal.SIGKILL)
-            report = next_report(fleet)
-            if report["lost"] < count:
-                sys.exit(f"connections were lost before the kill: {report}")
-            yield "reconnect", time.monotonic() - killed if report["connected"] == count else late(report)
+            report, seconds = next_report(fleet), time.monotonic() - killed
+            # The report's time begins with the first lost connection.
+            if report["seconds"] > seconds or report["lost"] < count:
+                yield "reconnect", "connections were lost before the kill"
+                return
+            yield "reconnect", seconds if report["connected"] == count else late(report)
+        yield "node memory", added[0]
+        yield "cluster memory", sum(added)
 
 
 def show(results: dict[tuple[str, str], float | str], given: argparse.Namespace) -> None:
