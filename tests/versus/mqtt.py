@@ -52,8 +52,9 @@ class Broker:
     backlog: int = 1000
 
     def memory(self) -> list[int]:
-        """The resident bytes of each node."""
-        return [int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") for pid in self.pids]
+        """The resident bytes of each node, without mapped files."""
+        pages = (pathlib.Path(f"/proc/{pid}/statm").read_text().split() for pid in self.pids)
+        return [(int(resident) - int(shared)) * os.sysconf("SC_PAGESIZE") for _, resident, shared, *_ in pages]
 
 
 def uri(port: int, host: str = "127.0.0.1") -> str:
@@ -155,6 +156,8 @@ def idle(broker: Broker, given: argparse.Namespace) -> Iterator[tuple[str, float
     # The first client causes allocations that do not depend on the number of clients.
     for one in broker.uris:
         subprocess.run(command([one], "--idle=1", "--duration=1ms"), check=True, stdout=subprocess.DEVNULL)
+    # Memory that is left over from the start would be subtracted from that of the connections.
+    time.sleep(SETTLE)
     before = broker.memory()
     with running(command(broker.uris, "--idle", count, "--window", broker.backlog, "--duration=1h", f"--patience={timeout}s")) as fleet:
         report = next_report(fleet)
