@@ -393,6 +393,10 @@ growth: build ## Compare workload costs at 1x and 10x size (CASES="held idle", B
 bench: build ## Measure the throughput and latency of a local cluster
 	tests/bench.sh "$(WARREN)"
 
+.PHONY: bench-mqtt-matching
+bench-mqtt-matching: prerequisites ## Measure MQTT topic matching at 1,000, 100,000 and a million subscriptions
+	$(CARGO) test --release --locked --package warren-mqtt --lib -- topic::scale --ignored --nocapture
+
 .PHONY: bench-scale-out
 bench-scale-out: build ## Benchmark message groups against a plain queue, and a partitioned queue on 3, 6 and 9 nodes
 	@deploy/prerequisites.sh python

@@ -4,13 +4,15 @@
     client.py PROTOCOL PORT receive < {"queues": {NAME: COUNT}}
 
 Input and output are Python literals. A message is a dictionary whose keys are `body`, the names of properties, `header NAME`,
-and in AMQP 1.0 `annotation NAME`. The name of a stream begins with `stream`.
+and in AMQP 1.0 `annotation NAME`. The name of a stream begins with `stream`. A protocol that has exchanges sends to
+`amq.topic` with the name as the routing key. MQTT receives from the session with that name.
 """
 
 import ast
 import asyncio
 import queue
 import sys
+import uuid
 
 TIMEOUT = 60
 
@@ -50,7 +52,7 @@ class Amqp091:
     def send(self, name, message):
         channel = self.connection.channel()
         channel.confirm_delivery()
-        channel.basic_publish("", name, message["body"], self.pika.BasicProperties(headers=section(message, "header "), **properties(message)))
+        channel.basic_publish("amq.topic", name, message["body"], self.pika.BasicProperties(headers=section(message, "header "), **properties(message)))
 
     def receive(self, name, count):
         with self.connection.channel() as channel:
@@ -77,7 +79,7 @@ class Amqp10:
         own |= {"id": own.pop("message_id"), "ttl": own["ttl"] / 1000, "creation_time": own["creation_time"] / 1000}
         annotations = {self.proton.symbol(key): value for key, value in section(message, "annotation ").items()}
         sent = self.proton.Message(message["body"], inferred=True, properties=section(message, "header "), annotations=annotations, **own)
-        self.connection.create_sender(f"/queues/{name}").send(sent)
+        self.connection.create_sender(f"/exchanges/amq.topic/{name}").send(sent)
 
     def receive(self, name, count):
         key = self.proton.symbol("rabbitmq:stream-offset-spec")
@@ -105,7 +107,7 @@ class Stomp:
         self.connection.connect("guest", "guest", wait=True)
 
     def send(self, name, message):
-        self.connection.send(f"/amq/queue/{name}", message["body"], headers=section(message, "header "), receipt="sent")
+        self.connection.send(f"/topic/{name}", message["body"], headers=section(message, "header "), receipt="sent")
         assert self.frames.get(timeout=TIMEOUT).cmd == "RECEIPT"
 
     def receive(self, name, count):
@@ -180,6 +182,64 @@ class Kafka:
             headers = {name: value.decode() if value.isascii() else value for name, value in record.headers()}
             yield {"body": record.value()} | key | prefixed("header ", headers)
         consumer.close()
+
+
+class Mqtt:
+    """Paho, with MQTT 5. A client with an ID resumes the persistent session of that name."""
+
+    PROPERTIES = {"Content Type": "ContentType", "Correlation Data": "CorrelationData", "Response Topic": "ResponseTopic",
+                  "Message Expiry Interval": "MessageExpiryInterval"}
+
+    def __init__(self, port, client_id=None):
+        import paho.mqtt.client as paho
+
+        self.port, self.paho, self.messages, self.replies = port, paho, queue.Queue(), queue.Queue()
+        self.client = paho.Client(paho.CallbackAPIVersion.VERSION2, client_id or uuid.uuid4().hex, protocol=paho.MQTTv5)
+        self.client.username_pw_set("guest", "guest")
+        self.client.on_message = lambda _client, _data, message: self.messages.put(message)
+        self.client.on_connect = self.client.on_publish = lambda _client, _data, _id, reason, _properties: self.replies.put(reason)
+        self.client.on_subscribe = lambda _client, _data, _id, reasons, _properties: self.replies.put(reasons[0])
+        session = self.properties("CONNECT", {"SessionExpiryInterval": 600} if client_id else {})
+        self.client.connect("127.0.0.1", port, clean_start=not client_id, properties=session)
+        self.client.loop_start()
+        self.await_reply()
+
+    def properties(self, packet, values):
+        result = self.paho.Properties(getattr(self.paho.PacketTypes, packet))
+        for name, value in values.items():
+            setattr(result, name, value)
+        return result
+
+    def await_reply(self):
+        reason = self.replies.get(timeout=TIMEOUT)
+        assert not reason.is_failure, reason
+
+    def subscribe(self, topic, qos):
+        self.client.subscribe(topic, qos)
+        self.await_reply()
+        return self
+
+    def publish(self, topic, payload, values, qos=1):
+        self.client.publish(topic, payload, qos, properties=self.properties("PUBLISH", values))
+        self.await_reply()
+
+    def next(self):
+        return self.messages.get(timeout=TIMEOUT)
+
+    def close(self):
+        self.client.disconnect()
+        self.client.loop_stop()
+
+    def send(self, name, message):
+        own = {attribute: message[key] for key, attribute in self.PROPERTIES.items() if key in message}
+        self.publish(name, message["body"], own | {"UserProperty": list(section(message, "header ").items())}, message["QoS"])
+
+    def receive(self, name, count):
+        session = Mqtt(self.port, name)
+        for _ in range(count):
+            found = session.next()
+            own = {key: getattr(found.properties, attribute) for key, attribute in self.PROPERTIES.items() if hasattr(found.properties, attribute)}
+            yield {"body": found.payload, "QoS": found.qos} | own | prefixed("header ", dict(getattr(found.properties, "UserProperty", [])))
 
 
 def main():

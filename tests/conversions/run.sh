@@ -5,4 +5,4 @@ set -euo pipefail
 WARREN=$(realpath "$1")
 export WARREN WARREN_NODE__THREADS=2
 cd "$(dirname "$0")"
-exec "$(../pika/python.sh)" -m unittest matrix
+exec "$(../pika/python.sh)" -m unittest matrix mqtt_routes

@@ -8,9 +8,10 @@ use warren_message::Message;
 
 use super::values::{entry, text, timestamp};
 use super::{CC, Delivered, ENCODED_BODY, TYPE, UUID_URN, deaths};
+use crate::mqtt;
 
 /// The bytes that are escaped in an address (RFC 3986).
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The address of a queue, `/queues/NAME`.
 #[must_use]
@@ -36,7 +37,7 @@ pub(super) fn encode_head(message: &Message, delivered: Delivered, out: &mut Byt
     let (durable, priority) = (properties.delivery_mode == Some(2), properties.priority.map_or(Value::Null, Value::U8));
     delivered.encode_header(out, [Value::Bool(durable), priority, ttl]);
     annotations(out, message, delivered, &headers, properties.kind.as_deref());
-    standard_properties(out, &properties);
+    standard_properties(out, &properties, mqtt::Request::of(&message.exchange, &headers));
     let is_simple = |value: &Field| !matches!(value, Field::Array(_) | Field::Table(_));
     let own = headers.iter().filter(|(name, value)| !name.starts_with(b"x-") && is_simple(value));
     let start = out.len();
@@ -87,14 +88,16 @@ pub(super) fn annotation(out: &mut BytesMut, name: &[u8], value: &Field) -> usiz
     }
 }
 
-fn standard_properties(out: &mut BytesMut, properties: &PropertiesBuilder) {
+fn standard_properties(out: &mut BytesMut, properties: &PropertiesBuilder, request: Option<mqtt::Request>) {
+    let (reply_to, correlation) = request.map(|request| (request.reply_to, request.correlation)).unzip();
+    let correlation = correlation.flatten();
     let fields: [&dyn Encode; 11] = [
         &properties.message_id.as_deref().map(id),
         &properties.user_id,
         &Value::Null,
         &Value::Null,
-        &properties.reply_to.as_deref().map(queue_address),
-        &properties.correlation_id.as_deref().map(id),
+        &properties.reply_to.as_deref().map(queue_address).or(reply_to),
+        &properties.correlation_id.as_deref().map(id).or(correlation.as_deref().map(Value::Binary)),
         &properties.content_type.as_deref().map(Value::Symbol),
         &properties.content_encoding.as_deref().map(Value::Symbol),
         &Value::Null,

@@ -19,6 +19,7 @@ mod values;
 
 pub(crate) use annotate::annotate;
 pub use deliver::{Delivered, encode_for_delivery};
+pub(crate) use from_091::RESERVED;
 pub use from_091::{encode_from_091, queue_address};
 pub(crate) use publish::header;
 pub use publish::{envelope, needs_view};

@@ -5,7 +5,7 @@ use warren_amqp::{FieldTable, Properties, Sequence};
 use warren_message::Message;
 use warren_mqtt::{Property, topic};
 
-use super::{CORRELATION, Publication, RESPONSE_TOPIC};
+use super::{CORRELATION, Publication, RESPONSE_TOPIC, request};
 use crate::amqp091::origin;
 use crate::headers::as_bytes;
 
@@ -15,7 +15,7 @@ pub fn from_091(message: &Message) -> Option<Bytes> {
     let topic = topic::from_key(str::from_utf8(&message.routing_key).ok()?)?;
     let parsed = Properties::parse(&message.properties).ok();
     let qos = u8::from(parsed.as_ref().is_some_and(Properties::is_persistent));
-    let properties = parsed.as_ref().map(properties).unwrap_or_default();
+    let properties = parsed.as_ref().map(|parsed| properties(&message.exchange, parsed)).unwrap_or_default();
     let publication =
         Publication { topic: &topic, qos, properties: &properties, payload: &message.body, ..Publication::default() };
     Some(publication.encode())
@@ -26,7 +26,7 @@ fn text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| topic::is_portable(text))
 }
 
-fn properties(parsed: &Properties) -> Vec<u8> {
+fn properties(exchange: &[u8], parsed: &Properties) -> Vec<u8> {
     let mut out = Vec::new();
     if let Some(content_type) = parsed.content_type().as_deref().and_then(text) {
         Property::ContentType(content_type).encode(&mut out);
@@ -36,6 +36,10 @@ fn properties(parsed: &Properties) -> Vec<u8> {
     if let Some(id) = parsed.correlation_id() {
         Property::CorrelationData(&id).encode(&mut out);
         has_correlation = true;
+    }
+    if let Some(topic) = parsed.reply_to().and_then(|address| request::response_topic(exchange, &address)) {
+        Property::ResponseTopic(&topic).encode(&mut out);
+        has_response_topic = true;
     }
     for (name, value) in parsed.headers().iter().flat_map(FieldTable::iter) {
         let (Some(name), Some(Some(value))) = (text(&name), as_bytes(&value)) else { continue };

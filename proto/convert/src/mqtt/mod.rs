@@ -8,6 +8,7 @@
 
 mod from_091;
 mod publication;
+mod request;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -22,6 +23,7 @@ use warren_mqtt::{Property, PropertyIter, topic};
 
 pub use from_091::from_091;
 pub use publication::{Expiry, Publication, publisher_id};
+pub(crate) use request::Request;
 pub(crate) use to_091::to_091;
 pub use to_091::view;
 

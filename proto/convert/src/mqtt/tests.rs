@@ -1,5 +1,7 @@
 use proptest::prelude::*;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+use warren_amqp10::section::property;
+use warren_amqp10::{Sections, Value as Amqp10};
 use warren_message::GroupKey;
 
 use super::*;
@@ -142,6 +144,21 @@ fn user_properties_instruct_the_broker_like_headers() {
     assert_eq!(amqp091::delay::of(&message), 50);
     let moved = amqp091::delay::set(message.clone(), 70);
     assert_eq!((amqp091::delay::of(&moved), for_delivery(&moved)), (70, Some(message.body)));
+}
+
+#[test]
+fn a_request_passes_through_amqp_10_and_back() {
+    let properties = encoded(&[Property::CorrelationData(b"\xff"), Property::ResponseTopic("replies/a b")]);
+    let request = stored(&Publication { topic: "a", properties: &properties, ..Default::default() });
+    let mut encoded = bytes::BytesMut::new();
+    crate::amqp10::encode_from_091(&converted(request.clone()), &mut encoded);
+    let fields = Sections::parse(&encoded).unwrap().properties;
+    assert_eq!(fields.field(property::REPLY_TO), Amqp10::String(b"/exchanges/amq.topic/replies.a%20b"));
+    assert_eq!(fields.field(property::CORRELATION_ID), Amqp10::Binary(b"\xff"));
+
+    let topic = |address: &str| request::response_topic(&request.exchange, address.as_bytes());
+    assert_eq!(topic("/exchanges/amq.topic/replies.a%20b").as_deref(), Some("replies/a b"));
+    assert_eq!(["/exchanges/other/a", "/exchanges/amq.topic/%23", "queue"].map(topic), [None, None, None]);
 }
 
 proptest! {

@@ -1,6 +1,8 @@
 //! Topic names and filters (MQTT 5, section 4.7), and their translation to AMQP routing keys.
 
 #[cfg(test)]
+mod scale;
+#[cfg(test)]
 mod tests;
 mod tree;
 

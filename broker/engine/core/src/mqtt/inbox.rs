@@ -64,6 +64,7 @@ impl Inbox {
 
     pub(super) fn take(&self) -> Option<Arc<Run>> {
         self.change(|state| {
+            state.is_blocked = false;
             let run = state.runs.pop_front()?;
             state.bytes -= run.weight();
             if state.runs.is_empty() {

@@ -94,7 +94,8 @@ async fn a_blocked_subscriber_loses_messages_and_delays_nobody() {
         assert_eq!(topics(&fast).len(), 1);
     }
     assert_eq!((topics(&slow).len(), slow.dropped(), subscribers.statistics().dropped), (10, 90, 90));
-    drop(send(&subscribers, &["a"], 2 * BUFFER));
+    drop(fast);
+    assert!(send(&subscribers, &["a"], 2 * BUFFER).is_some(), "a subscriber that reads again is no longer blocked");
     assert_eq!(topics(&slow).len(), 1, "an empty buffer takes a message of any size");
 }
 
