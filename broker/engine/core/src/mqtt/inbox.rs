@@ -15,6 +15,8 @@ use super::Run;
 
 /// An inbox that is not blocked lags when more than this fraction of its capacity is used.
 const LAG_DIVISOR: usize = 4;
+/// An inbox that is not blocked takes this multiple of its capacity, because each publisher completes a turn before it pauses.
+const BURST_FACTOR: usize = 8;
 /// The slots that an empty inbox keeps.
 const SPARE: usize = 4;
 
@@ -49,7 +51,7 @@ impl Inbox {
     /// Adds a run, or drops it if the inbox is full. The last run may exceed the capacity, so that any message fits.
     pub(super) fn push(&self, run: &Arc<Run>) -> Pushed {
         let mut state = self.state.lock();
-        let is_dropped = state.bytes > self.capacity;
+        let is_dropped = state.bytes > self.capacity.saturating_mul(if state.is_blocked { 1 } else { BURST_FACTOR });
         if is_dropped {
             state.dropped += run.count() as u64;
         } else {

@@ -18,7 +18,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Creates a subscriber without filters. New messages are dropped while more than `buffer_bytes` wait for it.
+    /// Creates a subscriber without filters. New messages are dropped while its output is full and more than
+    /// `buffer_bytes` wait for it. Otherwise eight times as many may wait.
     #[must_use]
     pub fn new(subscribers: &Arc<Subscribers>, vhost: &str, exchange: &str, buffer_bytes: usize) -> Self {
         Self {

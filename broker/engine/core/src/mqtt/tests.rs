@@ -114,6 +114,14 @@ async fn a_publisher_pauses_for_a_lagging_subscriber_but_only_once_for_a_stuck_o
 }
 
 #[test]
+fn a_subscriber_that_is_not_blocked_takes_a_bounded_burst() {
+    let subscribers = Arc::default();
+    let lagging = subscriber(&subscribers, &["a"]);
+    assert!((0..20).all(|_| send(&subscribers, &["a"], BUFFER / 2).is_some()));
+    assert_eq!((topics(&lagging).len(), lagging.dropped()), (16, 4));
+}
+
+#[test]
 fn a_subscription_is_read_back_from_its_binding() {
     let plain = Subscription { filter: "$share/g/a.b/+".to_owned(), ..Subscription::default() };
     let full = Subscription { qos: 2, no_local: true, retain_as_published: true, identifier: Some(7), ..plain.clone() };
