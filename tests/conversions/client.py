@@ -187,8 +187,7 @@ class Kafka:
 class Mqtt:
     """Paho, with MQTT 5. A client with an ID resumes the persistent session of that name."""
 
-    PROPERTIES = {"Content Type": "ContentType", "Correlation Data": "CorrelationData", "Response Topic": "ResponseTopic",
-                  "Message Expiry Interval": "MessageExpiryInterval"}
+    PROPERTIES = ("Content Type", "Correlation Data", "Response Topic", "Message Expiry Interval")
 
     def __init__(self, port, client_id=None):
         import paho.mqtt.client as paho
@@ -231,14 +230,14 @@ class Mqtt:
         self.client.loop_stop()
 
     def send(self, name, message):
-        own = {attribute: message[key] for key, attribute in self.PROPERTIES.items() if key in message}
+        own = {key: message[key] for key in self.PROPERTIES if key in message}
         self.publish(name, message["body"], own | {"UserProperty": list(section(message, "header ").items())}, message["QoS"])
 
     def receive(self, name, count):
         session = Mqtt(self.port, name)
         for _ in range(count):
             found = session.next()
-            own = {key: getattr(found.properties, attribute) for key, attribute in self.PROPERTIES.items() if hasattr(found.properties, attribute)}
+            own = {key: value for key in self.PROPERTIES if (value := getattr(found.properties, key.replace(" ", ""), None))}
             yield {"body": found.payload, "QoS": found.qos} | own | prefixed("header ", dict(getattr(found.properties, "UserProperty", [])))
 
 

@@ -8,7 +8,7 @@ from client import Mqtt
 from matrix import StompCluster
 
 
-class Routes(unittest.TestCase):
+class Subscribed(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(StompCluster('mqtt.listen="127.0.0.1:0"'))
@@ -29,6 +29,8 @@ class Routes(unittest.TestCase):
         self.assertEqual([(message.topic, message.payload) for message in found], [(topic, payload)] * len(found))
         return found
 
+
+class Routes(Subscribed):
     def forward(self, name, kind, **arguments):
         self.channel.exchange_declare(name, kind, arguments=arguments)
         self.channel.exchange_bind("amq.topic", name, "#")
@@ -107,3 +109,22 @@ class Routes(unittest.TestCase):
             self.assertEqual((method.routing_key, properties.headers["x-mqtt-topic"]), ("dead.v1.0", "dead/v1.0"))
             self.channel.basic_reject(method.delivery_tag, requeue=False)
             self.assertFalse(any(hasattr(message.properties, "MessageExpiryInterval") for message in self.expect(topic)))
+
+
+class Restart(Subscribed):
+    """It has a cluster of its own, because QoS 0 messages are lost while links come up."""
+
+    def test_a_restarted_node_learns_the_filters_of_direct_subscribers(self):
+        self.subscribers, node = [self.connect(1).subscribe("restarted", 0)], self.cluster.nodes[2]
+        node.kill()
+        self.cluster.run(node)
+
+        def publish():
+            with contextlib.suppress(pika.exceptions.AMQPError), pika.BlockingConnection(node.parameters()) as connection:
+                channel = connection.channel()
+                channel.confirm_delivery()
+                channel.basic_publish("amq.topic", "restarted", b"body", mandatory=True)
+                return True
+
+        self.broker.eventually("routed", publish)
+        self.expect("restarted")
