@@ -229,6 +229,10 @@ class Server(unittest.TestCase):
 
 class Backlog(unittest.TestCase):
     def test_the_first_consumer_reads_from_the_page_cache(self):
+        # The kernel may evict pages at any time.
+        self.assertTrue(any(self.share_read_from_disk() < 0.5 for _ in range(4)))
+
+    def share_read_from_disk(self):
         with StreamCluster(nodes=1) as cluster:
             client = Client(cluster.stream_ports()[0])
             self.assertEqual([client.code("create", "s", {}), client.code("declare_publisher", u8(0), "", "s")], [OK, OK])
@@ -243,8 +247,8 @@ class Backlog(unittest.TestCase):
 
             before = read_from_disk()
             consume(client, "s", count)
-            self.assertLess(read_from_disk() - before, count * size / 2)
             client.close()
+            return (read_from_disk() - before) / (count * size)
 
 
 class Alarm(unittest.TestCase):
