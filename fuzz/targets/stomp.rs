@@ -47,7 +47,7 @@ fn deliver(properties: Bytes, body: Bytes, version: Version) {
 }
 
 fn payloads(input: &[u8], step: usize) -> Vec<u8> {
-    let (mut decoder, mut payloads) = (Decoder::new(4096), Vec::new());
+    let (mut decoder, mut payloads) = (Decoder::new(4096, true), Vec::new());
     for piece in input.to_vec().chunks_mut(step) {
         let decoded = decoder.decode(piece);
         payloads.put_slice(&piece[..decoded.len]);
@@ -60,7 +60,7 @@ fn payloads(input: &[u8], step: usize) -> Vec<u8> {
 
 fuzz_target!(|bytes: &[u8]| {
     let origins = vec!["https://app.example".to_owned()];
-    let endpoint = Endpoint { path: "/ws".to_owned(), subprotocols: &["v12.stomp"], origins, max_frame_size: 0, prefers_text: true };
+    let endpoint = Endpoint { path: "/ws".to_owned(), subprotocols: &["v12.stomp"], origins, max_frame_size: 0, accepts_text: true, prefers_text: true };
     let _ = endpoint.accept(bytes).map_err(|error| error.response());
     assert_eq!(payloads(bytes, 3), payloads(bytes, usize::MAX));
     for version in [Version::V1_0, Version::V1_2] {

@@ -54,13 +54,14 @@ pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
 }
 
 fn endpoint(protocol: Protocol, config: WebSocketConfig) -> Endpoint {
-    let (subprotocols, has_text) = match protocol {
+    let (subprotocols, accepts_text) = match protocol {
         Protocol::WebStomp => (warren_stomp_server::SUBPROTOCOLS, true),
         Protocol::WebMqtt => (warren_mqtt_server::SUBPROTOCOLS, false),
         _ => (warren_amqp10_server::SUBPROTOCOLS, false),
     };
     let WebSocketConfig { path, origins, max_frame_size, binary, .. } = config;
-    Endpoint { path, subprotocols, origins, max_frame_size: max_frame_size.get(), prefers_text: has_text && !binary }
+    let (max_frame_size, prefers_text) = (max_frame_size.get(), accepts_text && !binary);
+    Endpoint { path, subprotocols, origins, max_frame_size, accepts_text, prefers_text }
 }
 
 /// Starts to accept clients. `stop` closes their connections, and each task ends after the last of its own.

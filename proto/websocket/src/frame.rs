@@ -62,6 +62,9 @@ pub enum FrameError {
     /// The frame is invalid.
     #[error("invalid WebSocket frame: {0}")]
     Invalid(&'static str),
+    /// The frame has text, but the protocol is binary.
+    #[error("this protocol requires binary WebSocket frames")]
+    Text,
     /// The payload exceeds the limit.
     #[error("a WebSocket frame of {size} bytes exceeds the limit of {max} bytes")]
     TooLarge {
@@ -76,7 +79,11 @@ impl FrameError {
     /// The status code for the close frame.
     #[must_use]
     pub fn status(self) -> u16 {
-        if matches!(self, Self::TooLarge { .. }) { 1009 } else { 1002 }
+        match self {
+            Self::Invalid(_) => 1002,
+            Self::Text => 1003,
+            Self::TooLarge { .. } => 1009,
+        }
     }
 }
 
@@ -113,6 +120,7 @@ struct Payload {
 #[derive(Debug)]
 pub struct Decoder {
     max_frame_size: u64,
+    accepts_text: bool,
     header: [u8; 14],
     header_len: usize,
     payload: Option<Payload>,
@@ -123,11 +131,19 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder that rejects payloads above `max_frame_size` bytes.
+    /// A decoder that rejects payloads above `max_frame_size` bytes, and text frames unless `accepts_text` is set.
     #[must_use]
-    pub fn new(max_frame_size: u64) -> Self {
+    pub fn new(max_frame_size: u64, accepts_text: bool) -> Self {
         let control = Vec::new();
-        Self { max_frame_size, header: [0; 14], header_len: 0, payload: None, control, is_in_message: false }
+        Self {
+            max_frame_size,
+            accepts_text,
+            header: [0; 14],
+            header_len: 0,
+            payload: None,
+            control,
+            is_in_message: false,
+        }
     }
 
     /// Consumes all of `buffer`, which may begin and end anywhere in a frame, and moves the payloads to its start.
@@ -187,7 +203,8 @@ impl Decoder {
     fn check(&mut self, first: u8, size: u64) -> Result<Opcode, FrameError> {
         let opcode = match first & !FIN {
             0 => Opcode::Continuation,
-            1 => Opcode::Text,
+            1 if self.accepts_text => Opcode::Text,
+            1 => return Err(FrameError::Text),
             2 => Opcode::Binary,
             8 => Opcode::Close,
             9 => Opcode::Ping,
@@ -241,7 +258,8 @@ mod tests {
             [(0x01, b"abc"), (0x89, b"ping"), (0x8a, b"x"), (0, b""), (0x80, &long[..300]), (0x82, &long), (0x88, b"")];
         let input: Vec<u8> = frames.iter().flat_map(|(first, payload)| frame(*first, payload)).collect();
         for step in [1, 3, 7, 1000, input.len()] {
-            let (mut decoder, mut data, mut pings, mut end) = (Decoder::new(70_000), Vec::new(), Vec::new(), None);
+            let (mut decoder, mut data, mut pings, mut end) =
+                (Decoder::new(70_000, true), Vec::new(), Vec::new(), None);
             for chunk in input.clone().chunks_mut(step) {
                 let decoded = decoder.decode(chunk);
                 data.extend_from_slice(&chunk[..decoded.len]);
@@ -255,12 +273,13 @@ mod tests {
 
     #[test]
     fn invalid_frames_fail_at_their_header() {
-        let status = |mut input: Vec<u8>| match Decoder::new(200).decode(&mut input).end {
+        let status = |mut input: Vec<u8>| match Decoder::new(200, true).decode(&mut input).end {
             Some(End::Failed(error)) => error.status(),
             _ => 0,
         };
         assert_eq!(status(frame(0x82, &[0; 200])), 0);
         assert_eq!(status(frame(0x82, &[0; 201])[..8].to_vec()), 1009);
+        assert_eq!(Decoder::new(200, false).decode(&mut frame(0x81, b"a")).end, Some(End::Failed(FrameError::Text)));
         let unmasked = vec![0x82, 1];
         let interrupted = [frame(0x01, b"a"), frame(0x81, b"b")].concat();
         let others = [(0xc1, 1), (0x83, 1), (0x80, 1), (0x09, 1), (0x89, 126)];

@@ -22,6 +22,8 @@ pub struct Endpoint {
     pub origins: Vec<String>,
     /// The maximum payload of a client's frame, in bytes.
     pub max_frame_size: u64,
+    /// Whether clients may send text frames.
+    pub accepts_text: bool,
     /// Whether output that is valid UTF-8 is sent as text messages. All other output is binary.
     pub prefers_text: bool,
 }
@@ -137,8 +139,15 @@ mod tests {
 
     fn accept(request: &str) -> Result<Option<String>, UpgradeError> {
         let (path, origins) = ("/ws".to_owned(), vec!["https://app.example".to_owned()]);
-        Endpoint { path, subprotocols: &["b", "a"], origins, max_frame_size: 1, prefers_text: false }
-            .accept(request.as_bytes())
+        Endpoint {
+            path,
+            subprotocols: &["b", "a"],
+            origins,
+            max_frame_size: 1,
+            accepts_text: false,
+            prefers_text: false,
+        }
+        .accept(request.as_bytes())
     }
 
     fn status(request: &str) -> String {

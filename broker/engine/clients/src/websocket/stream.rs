@@ -25,7 +25,7 @@ pub(super) fn wrap(socket: Socket, endpoint: &Endpoint) -> Socket {
         current: Message::default(),
         is_closed: false,
     }));
-    let decoder = Decoder::new(endpoint.max_frame_size);
+    let decoder = Decoder::new(endpoint.max_frame_size, endpoint.accepts_text);
     let reader = Reader { socket: socket.reader, decoder, end: None, output: Arc::clone(&output) };
     Socket { reader: Box::new(reader), writer: Box::new(Writer(output)) }
 }

@@ -8,8 +8,14 @@ use crate::net::Socket;
 /// A client's stream and the server's socket, over a pipe of `capacity` bytes.
 async fn connect(capacity: usize) -> (DuplexStream, Socket) {
     let (mut client, server) = duplex(capacity);
-    let endpoint =
-        Endpoint { path: "/ws".to_owned(), subprotocols: &[], origins: vec![], max_frame_size: 9, prefers_text: true };
+    let endpoint = Endpoint {
+        path: "/ws".to_owned(),
+        subprotocols: &[],
+        origins: vec![],
+        max_frame_size: 9,
+        accepts_text: true,
+        prefers_text: true,
+    };
     let upgrade = async {
         let request = "GET /ws HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
