@@ -58,8 +58,8 @@ def a_qos_2_publish_continues_after_a_reconnect(t):
         publisher.expect(Kind.PUBREC, publisher.send(t.topic, b"first", 2, id=5, dup=dup))
         publisher.close()
     same(t.session().release(5), 0)
-    # PUBCOMP may have been lost, so PUBREL comes again.
-    t.session().release(5)
+    # PUBCOMP may have been lost, so PUBREL comes again. MQTT 5 allows an error code, but MQTT.js would report it.
+    same(t.session().release(5), 0)
     t.session().publish(t.topic, b"second", 2, id=5)
     for subscriber in subscribers:
         same(sorted(subscriber.payloads(2)), [b"first", b"second"])

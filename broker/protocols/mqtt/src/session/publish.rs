@@ -243,7 +243,9 @@ impl Session {
     /// Handles `PUBREL`.
     pub(super) fn on_release(&mut self, id: u16) {
         let ticket = self.state.progress.forget(id);
-        let reason = if ticket.is_some() { Reason::SUCCESS } else { Reason::PACKET_ID_NOT_FOUND };
+        // After a reconnect, a client repeats a PUBREL whose PUBCOMP was lost. Some report an error code as a failed publish.
+        let is_known = ticket.is_some() || self.claim.session_present();
+        let reason = if is_known { Reason::SUCCESS } else { Reason::PACKET_ID_NOT_FOUND };
         self.inbound.unanswered = self.inbound.unanswered.saturating_sub(ticket.is_some().into());
         self.state.gated.push_back((ticket.unwrap_or_default(), Packet::PubComp(Ack::new(id, reason))));
     }
