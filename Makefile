@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint spring pika-queues pika-failover page pika-links packages authorization delivery \
-	authentication drop-in drill conformance-recorded ctl manual kafka stream stomp amqp10 conversions clients fuzz alerts
+	authentication drop-in drill conformance-recorded ctl manual kafka stream mqtt stomp amqp10 conversions clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 

@@ -75,7 +75,7 @@ class Clients(unittest.TestCase):
         self.assertEqual(doomed.stdout.readline(), "on\n")
         self.kill_first_node()
         expected = [f"data/{version}:2:{number}" for version in ("31", "311", "5") for number in (1, 2)]
-        self.assertEqual(sorted(run("sub", third, f"{session} -C 7")), [*expected, "data/will:1:gone"])
+        self.assertEqual(sorted(run("sub", third, f"{session} -C 7")), sorted([*expected, "data/will:1:gone"]))
         self.assertEqual(run("sub", second, "-V 31 -t +/a.b -F %t:%r:%p -C 1"), ["state/a.b:1:on"])
 
         responder = "-V 5 -i responder -c -x 600 -q 1 -t requests -F %R:%D:%p"

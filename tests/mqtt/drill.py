@@ -37,16 +37,20 @@ def connected(node, client_id, **options):
 class Drill:
     def __init__(self, cluster, seed):
         self.cluster, self.nodes, self.seed, self.history = cluster, cluster.nodes, seed, History()
-        self.stop, self.is_publishing, self.device_numbers = threading.Event(), True, itertools.count()
+        self.stop, self.device_numbers = threading.Event(), itertools.count()
+        # The node to which all workers move, if any.
+        self.gathering = None
         self.writer = Publisher(self, "writer", V5, 1, retain=True)
         self.publishers = [self.writer] + [Publisher(self, f"p{version}{qos}", version, qos) for version in (V3, V5) for qos in (1, 2)]
         self.subscribers = [Subscriber(self, f"session{version}", version, 2) for version in (V3, V5)]
         self.subscribers += [Subscriber(self, f"member{number}", V5, 1, "shared") for number in range(2)]
-        self.subscribers += [Subscriber(self, "direct", V3, 0), RetainedReader(self, "reader", V5, self.writer)]
+        self.subscribers += [Subscriber(self, "direct", V3, 0)]
+        self.readers = [RetainedReader(self, f"reader{number}", V5, self.writer) for number in range(3)]
+        self.subscribers += self.readers
         self.workers = self.publishers + self.subscribers
 
-    def wait_for_progress(self):
-        goals = {worker: worker.progress + 5 for worker in self.workers if not worker.name.startswith("member")}
+    def wait_for_progress(self, workers=None):
+        goals = {worker: worker.progress + 5 for worker in workers or self.workers if not worker.name.startswith("member")}
 
         def has_progressed():
             if stalled := [worker.name for worker, goal in goals.items() if worker.progress < goal]:
@@ -61,14 +65,26 @@ class Drill:
         self.history.sent.add(will)
         return node, will, connected(node, will.sender, will={"topic": "data/wills", "payload": encode(will), "qos": 2})
 
-    def fault(self, kind, victim, seconds):
+    def fault(self, kind, victim, seconds, gathers):
+        """With `gathers`, all workers are connected to the victim, which then holds packets that they resend elsewhere."""
+        if gathers:
+            self.gathering = victim
+            eventually("gathered", lambda: all(worker.node is victim for worker in self.workers))
+            self.wait_for_progress()
         devices = [self.device(node) for node in self.nodes for _ in range(2)]
         with self.cluster.fault(kind, victim):
+            self.gathering = None
             time.sleep(seconds)
+            if gathers:
+                # A late write of the victim would be hidden by the writer's next value.
+                self.wait_for_progress([self.writer])
+                self.writer.is_paused = True
             if kind == "kill":
                 wills = {will for node, will, _ in devices if node is victim}
                 eventually("published by the survivors", lambda: wills <= set(self.subscribers[0].received))
         eventually("healthy", self.cluster.is_healthy, 2 * PATIENCE)
+        self.wait_for_progress(self.readers)
+        self.writer.is_paused = False
         self.wait_for_progress()
         for index, (node, will, client) in enumerate(devices):
             with contextlib.closing(client):
@@ -92,8 +108,9 @@ class Drill:
             leader = self.cluster.leader()
             victim, seconds = leader if number < len(machines.FAULTS) else chance.choice(self.nodes), chance.uniform(1, 9)
             print(f"{kind} {victim.name}{' (the leader of the state stream)' * (victim is leader)} for {seconds:.1f} s", flush=True)
-            self.fault(kind, victim, seconds)
-        self.is_publishing = False
+            self.fault(kind, victim, seconds, gathers=number % 4 > 0)
+        for worker in self.publishers:
+            worker.is_paused = True
         eventually("acknowledged", lambda: all(worker.is_idle() for worker in self.publishers))
         lists = [messages for name, messages in self.history.received.items() if name != "direct"]
         # The check reports what is still missing then.

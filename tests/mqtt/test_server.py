@@ -136,7 +136,7 @@ class Server(OnOneNode):
         inside, outside = (t.connect("same", login=login).subscribe(t.topic) for login in (("plant:guest", "guest"), ()))
         inside.publish(t.topic, b"inside", retain=True)
         self.assertEqual(inside.payloads(1), [b"inside"])
-        scopes = "rabbitmq.read:*/* rabbitmq.write:*/* rabbitmq.configure:*/*"
+        scopes = "rabbitmq.read:*/*/* rabbitmq.write:*/*/* rabbitmq.configure:*/*"
         others = [t.connect(login=login).subscribe(t.topic) for login in (("a:b", "a:b"), ("", token("app", scopes)))]
         t.assert_drained(outside, *others)
         for version, reasons in ((V3, [4, 4, 5]), (V5, [0x86, 0x86, 0x87])):

@@ -49,13 +49,14 @@ class Worker(threading.Thread):
         super().__init__(name=name, daemon=True)
         self.drill, self.history, self.version, self.chance = drill, drill.history, version, random.Random(f"{drill.seed} {name}")
         self.client, self.has_session, self.progress, self.is_ready = None, False, 0, False
-        self.events = collections.Counter()
+        self.node, self.events = None, collections.Counter()
 
     def run(self):
         options = {"clean": False, "session_expiry": 3600} if self.is_persistent else {}
         while not self.drill.stop.wait(0.1):
+            self.node = self.drill.gathering or self.chance.choice(self.drill.nodes)
             try:
-                with contextlib.closing(connect(self.chance.choice(self.drill.nodes), self.name, self.version, **options)) as self.client:
+                with contextlib.closing(connect(self.node, self.name, self.version, **options)) as self.client:
                     self.events["connections"] += 1
                     assert self.client.connack.session_present or not self.has_session, "the session was lost"
                     self.has_session = self.is_persistent
@@ -71,7 +72,7 @@ class Worker(threading.Thread):
         self.client.stream.socket.settimeout(0.05)
         heard = pinged = time.monotonic()
         until = heard + self.chance.expovariate(1 / self.mean_seconds) + 0.5
-        while (now := time.monotonic()) < until and not self.drill.stop.is_set():
+        while (now := time.monotonic()) < until and self.drill.gathering in (None, self.node) and not self.drill.stop.is_set():
             if now > heard + SILENCE:
                 raise Closed
             if now > pinged + 1:
@@ -96,7 +97,7 @@ class Publisher(Worker):
         super().__init__(drill, name, version)
         self.qos, self.retain, self.window = qos, retain, 1 if retain else 4
         self.numbers, self.unacknowledged, self.released, self.next_time = itertools.count(1), {}, {}, 0
-        self.highest = 0
+        self.highest, self.is_paused = 0, False
 
     def send(self, id, dup):
         topic = RETAINED if self.retain else f"data/{self.name}"
@@ -109,7 +110,7 @@ class Publisher(Worker):
             self.send(id, True)
 
     def tick(self):
-        if time.monotonic() < self.next_time or not self.drill.is_publishing:
+        if time.monotonic() < self.next_time or self.is_paused:
             return
         self.next_time = time.monotonic() + 0.3
         for id in set(range(1, self.window + 1)) - self.unacknowledged.keys() - self.released.keys():
