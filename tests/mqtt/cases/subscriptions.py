@@ -140,20 +140,22 @@ def a_delivery_in_flight_outlives_its_subscription(t):
 
 @case(v3="3.8.4-3", v5="3.8.4-3 3.8.4-4")
 def a_subscription_is_replaced_without_a_gap(t):
-    client, publisher, found = t.connect(), t.connect(), []
-    for qos in (0, 1, 0, 1):
+    client, publisher, missing = t.connect(), t.connect(), set()
+    for turn, qos in enumerate((0, 1, 0, 1)):
         client.subscribe(t.topic, qos)
         publisher.publish(t.topic, b"between")
         while (message := client.receive()).payload != b"between":
-            found.append(message.payload)
+            missing.discard(message.payload)
         same(message.qos, qos)
-        # These race with the next SUBSCRIBE.
-        ids = [publisher.send(t.topic, b"%d" % number, 1) for number in range(5)]
+        # These race with the next SUBSCRIBE, so each may match the old subscription, the new one, or both.
+        payloads = [b"%d.%d" % (turn, number) for number in range(5)]
+        missing.update(payloads)
+        ids = [publisher.send(t.topic, payload, 1) for payload in payloads]
         client.subscribe(t.topic, 1 - qos)
         for id in ids:
             publisher.expect(Kind.PUBACK, id)
-    found += client.payloads(20 - len(found))
-    same(sorted(found), sorted(b"%d" % (number % 5) for number in range(20)))
+    while missing:
+        missing.discard(client.receive().payload)
 
 
 @case(v3="3.3.5-1", v5="3.3.4-2")

@@ -26,8 +26,14 @@ pub(crate) const MAX_IN_FLIGHT: u16 = u16::MAX - QUEUE_IDS;
 /// Where a message comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    Session { tag: u64, offset: Offset },
-    Group { tag: u64 },
+    /// The tag is missing if an earlier connection has sent the message.
+    Session {
+        tag: Option<u64>,
+        offset: Offset,
+    },
+    Group {
+        tag: u64,
+    },
     Retained(Box<Unacknowledged>),
 }
 
@@ -39,7 +45,8 @@ impl Source {
 
     fn tag(&self) -> Option<u64> {
         match self {
-            Self::Session { tag, .. } | Self::Group { tag } => Some(*tag),
+            Self::Session { tag, .. } => *tag,
+            Self::Group { tag } => Some(*tag),
             Self::Retained(_) => None,
         }
     }
@@ -123,10 +130,13 @@ impl Outbound {
         self.in_flight.insert(id, Flight { source: message.source, awaited, number: self.sent });
     }
 
+    /// Retries the blocked message. It is dropped if it is a redelivery of one that the client has received meanwhile.
     #[inline]
-    pub(crate) fn unblock(&mut self, out: &mut Output) {
-        if let Some(message) = self.blocked.take() {
-            self.send(out, *message);
+    pub(crate) fn unblock(&mut self, out: &mut Output, is_released: impl FnOnce(Offset) -> bool) {
+        let Some(message) = self.blocked.take() else { return };
+        match message.source {
+            Source::Session { tag: Some(tag), offset } if is_released(offset) => self.finished.push(tag),
+            _ => self.send(out, *message),
         }
     }
 
@@ -194,16 +204,16 @@ impl Outbound {
     }
 
     /// Ends a delivery with `PUBACK`, `PUBCOMP`, or a `PUBREC` that reports an error. An unknown identifier is ignored,
-    /// because it may be that of an earlier connection.
+    /// because it may be that of an earlier connection. Returns the offset of a message from the session's queue.
     #[inline]
-    pub(crate) fn complete(&mut self, id: u16, packet: Awaited) -> Result<(), Fault> {
-        let Some(flight) = self.in_flight.remove(&id) else { return Ok(()) };
+    pub(crate) fn complete(&mut self, id: u16, packet: Awaited) -> Result<Option<Offset>, Fault> {
+        let Some(flight) = self.in_flight.remove(&id) else { return Ok(None) };
         if flight.awaited != packet {
             self.in_flight.insert(id, flight);
             return Err(mismatch(id));
         }
         self.finished.extend(flight.source.tag());
-        Ok(())
+        Ok(if let Source::Session { offset, .. } = flight.source { Some(offset) } else { None })
     }
 
     /// Handles a successful `PUBREC`, which the client may repeat. Returns the delivery's source, if it is known.
@@ -251,7 +261,12 @@ mod tests {
     fn message(offset: u64, topic: &str) -> Outgoing {
         let publication = Some(Publication { topic, qos: 1, ..Publication::default() }.encode());
         let selection = Selection { qos: QoS::AtLeastOnce, ..Selection::default() };
-        Outgoing { source: Source::Session { tag: offset, offset: Offset(offset) }, publication, selection, dup: false }
+        Outgoing {
+            source: Source::Session { tag: Some(offset), offset: Offset(offset) },
+            publication,
+            selection,
+            dup: false,
+        }
     }
 
     fn sent(out: &mut Output) -> Vec<Publish> {
@@ -269,7 +284,7 @@ mod tests {
         outbound.send(&mut out, message(wrapped, "b"));
         assert!(outbound.is_blocked() && outbound.complete(6, Awaited::Comp).is_err());
         outbound.complete(6, Awaited::Ack).unwrap();
-        outbound.unblock(&mut out);
+        outbound.unblock(&mut out, |_| false);
         (1..=2).for_each(|later| outbound.send(&mut out, message(wrapped + later, "c")));
         assert!(outbound.is_blocked());
         assert_eq!(sent(&mut out).iter().map(|publish| publish.id).collect::<Vec<_>>(), [6, 6, 7]);

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `PUBLISH` from the client | Its identifier, with a sequence number by which queues drop a repeat | Routing, then `PUBREC` |
 //! | `PUBREL` from the client | The identifier's removal | `PUBCOMP` |
-//! | `PUBREC` from the client | The message's offset, so that a redelivery resends only `PUBREL` | `PUBREL` |
+//! | `PUBREC` from the client | The message's offset, so that a later connection resends only `PUBREL` | `PUBREL` |
 //!
 //! One write is under way at a time, and covers all changes before it. Each write expects the version that the connection
 //! has read or written last, so two connections never both act on the same state.
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_clients::channel::{Place, PositionAnswer, PositionRequest};
+use warren_clients::channel::{PositionAnswer, PositionRequest};
 use warren_clients::streams::{Expected, Offset, StoredPosition};
 use warren_message::{Origin, RemoteQueue};
 use warren_ranges::RangeSet;
@@ -36,8 +36,10 @@ struct Record {
     last_sequence: u64,
     /// The client's publishes that it has not released, by packet identifier.
     received: BTreeMap<u16, Received>,
-    /// The offsets of the deliveries for which `PUBREL` may have been sent.
+    /// The offsets of the deliveries that the client has received, until they have left the queue.
     released: RangeSet,
+    /// The offsets of the deliveries that wait for `PUBCOMP`, even if their messages have expired.
+    incomplete: RangeSet,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -149,18 +151,36 @@ impl Progress {
     pub(crate) fn release(&mut self, offset: Offset) -> Ticket {
         if self.is_persistent {
             self.record.released.insert_one(offset.0);
+            self.record.incomplete.insert_one(offset.0);
         }
         self.require()
     }
 
-    /// Whether the client has received this delivery before. Forgets the offsets that have left the queue.
-    #[inline]
-    pub(crate) fn is_released(&mut self, place: Place) -> bool {
-        let released = &mut self.record.released;
-        if released.first().is_some_and(|first| first < place.floor.0) {
-            released.remove(0..place.floor.0);
+    /// Records the `PUBCOMP` for this offset. Nothing waits for the write, but it must not be left for later: a
+    /// repeated `PUBREL` could then release another message with the same identifier.
+    pub(crate) fn complete(&mut self, offset: Offset) {
+        if self.record.incomplete.remove_one(offset.0) {
+            self.require();
         }
-        released.contains(place.offset.0)
+    }
+
+    /// The offsets for which `PUBREL` must be sent again.
+    pub(crate) fn incomplete(&self) -> impl Iterator<Item = Offset> {
+        self.record.incomplete.iter().flatten().map(Offset)
+    }
+
+    /// Whether the client has received the delivery at this offset before.
+    #[inline]
+    pub(crate) fn is_released(&self, offset: Offset) -> bool {
+        self.record.released.contains(offset.0)
+    }
+
+    /// Forgets the offsets below `floor`, which have left the queue.
+    #[inline]
+    pub(crate) fn advance(&mut self, floor: Offset) {
+        if self.record.released.first().is_some_and(|first| first < floor.0) {
+            self.record.released.remove(0..floor.0);
+        }
     }
 
     /// The request that reads the stored state.
@@ -237,7 +257,7 @@ pub(crate) enum Next {
     Continue,
     /// Sends [`PositionRequest::Read`].
     Read,
-    /// Sends the retained messages that the previous connection has left.
+    /// Completes the deliveries that the previous connection has left.
     Resume(Unfinished),
 }
 
@@ -249,8 +269,6 @@ fn encode(record: &Record, unfinished: &Unfinished) -> Bytes {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_clients::streams::QueueId;
-
     use super::*;
 
     #[derive(Default)]
@@ -321,16 +339,18 @@ mod tests {
 
     #[test]
     fn released_offsets_are_kept_until_they_leave_the_queue() {
-        let place = |offset, floor| Place { queue: QueueId(1), offset: Offset(offset), floor: Offset(floor) };
         let mut queue = Queue::default();
         let mut first = queue.connect();
         first.require();
         assert!(first.write(&Unfinished::default()).is_none(), "an empty state is not written");
         first.release(Offset(4));
         first.release(Offset(6));
+        first.complete(Offset(4));
         queue.store(&mut first, 1).unwrap();
         let mut second = queue.connect();
-        assert_eq!([4, 5, 6].map(|offset| second.is_released(place(offset, 4))), [true, false, true]);
-        assert!(!second.is_released(place(7, 7)) && second.record.released.is_empty());
+        assert_eq!([4, 5, 6].map(|offset| second.is_released(Offset(offset))), [true, false, true]);
+        second.advance(Offset(7));
+        assert!(second.record.released.is_empty());
+        assert_eq!(second.incomplete().collect::<Vec<_>>(), [Offset(6)]);
     }
 }

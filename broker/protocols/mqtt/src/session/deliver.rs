@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp::ShortStr;
 use warren_broker::mqtt::{Run, publication_of};
 use warren_clients::channel::{Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink};
+use warren_clients::streams::Offset;
 use warren_convert::mqtt::Publication;
 use warren_message::Message;
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};
@@ -32,7 +33,8 @@ pub(super) struct State {
     /// The `PUBREL` and `PUBCOMP` packets, each with the change that must be stored first.
     pub(super) gated: VecDeque<(Ticket, Packet)>,
     pub(super) replays: Replays,
-    /// The retained messages of the previous connection that are still to be resent.
+    /// The deliveries of the previous connection that are still to be completed: `PUBREL` packets, then retained messages.
+    releases: VecDeque<Offset>,
     resends: VecDeque<Unacknowledged>,
     /// The steps that have yet to run.
     pub(super) steps: VecDeque<Step>,
@@ -57,6 +59,7 @@ impl State {
             acks: Acks::default(),
             gated: VecDeque::new(),
             replays: Replays::default(),
+            releases: VecDeque::new(),
             resends: VecDeque::new(),
             steps: VecDeque::new(),
             is_paused: false,
@@ -73,14 +76,14 @@ impl State {
     }
 
     #[inline]
-    fn may_send_retained(&self, out: &Output) -> bool {
+    fn may_catch_up(&self, out: &Output) -> bool {
         out.has_room() && !self.outbound.is_blocked() && !self.is_paused && !self.is_closing
     }
 
     /// Whether a message from a queue or a direct subscription may be sent.
     #[inline]
     pub(super) fn may_send(&self, out: &Output) -> bool {
-        self.may_send_retained(out) && self.replays.is_empty() && self.resends.is_empty()
+        self.may_catch_up(out) && self.replays.is_empty() && self.resends.is_empty() && self.releases.is_empty()
     }
 
     pub(super) fn send_gated(&mut self, out: &mut Output) {
@@ -103,10 +106,13 @@ impl State {
     fn outgoing(&mut self, delivery: &Delivery<'_>, place: Place) -> Option<Outgoing> {
         let Delivery { consumer_tag, tag, redelivered: dup, .. } = *delivery;
         let is_shared = *consumer_tag != SESSION_TAG;
-        let source = if is_shared { Source::Group { tag } } else { Source::Session { tag, offset: place.offset } };
-        if !is_shared && self.progress.is_released(place) {
-            let selection = Selection { qos: QoS::ExactlyOnce, ..Selection::default() };
-            return Some(Outgoing { source, publication: None, selection, dup });
+        let source =
+            if is_shared { Source::Group { tag } } else { Source::Session { tag: Some(tag), offset: place.offset } };
+        if !is_shared {
+            self.progress.advance(place.floor);
+            if self.progress.is_released(place.offset) {
+                return None;
+            }
         }
         let encoded = publication_of(&delivery.message)?;
         let publication = Publication::parse(&encoded)?;
@@ -123,6 +129,7 @@ impl State {
         self.outbound.shrink();
         self.acks.shrink();
         self.gated.shrink_to_fit();
+        self.releases.shrink_to_fit();
         self.resends.shrink_to_fit();
         self.steps.shrink_to_fit();
     }
@@ -173,7 +180,7 @@ impl Sink for Encoder<'_> {
             Ok(Next::Continue) => {}
             Ok(Next::Read) => state.must_read = true,
             Ok(Next::Resume(Unfinished { messages, replays })) => {
-                state.resends = messages.into();
+                (state.releases, state.resends) = (state.progress.incomplete().collect(), messages.into());
                 replays.into_iter().for_each(|replay| state.replays.push(replay));
             }
             Err(fault) => (state.fault, state.is_closing) = (Some(fault), true),
@@ -200,9 +207,9 @@ impl Session {
     pub(super) fn send_messages(&mut self) -> Result<(), Fault> {
         self.state.send_gated(&mut self.wire.out);
         if !self.state.is_closing {
-            self.state.outbound.unblock(&mut self.wire.out);
+            self.state.outbound.unblock(&mut self.wire.out, |offset| self.state.progress.is_released(offset));
         }
-        while self.state.may_send_retained(&self.wire.out) && self.send_retained() {}
+        while self.state.may_catch_up(&self.wire.out) && self.catch_up() {}
         if self.channel.is_some() {
             self.with_channel(|channel, ctx, sink| {
                 channel.resume(ctx, sink);
@@ -224,9 +231,18 @@ impl Session {
         Ok(())
     }
 
-    /// Sends the next retained message. Returns false if there is none.
-    fn send_retained(&mut self) -> bool {
-        let (State { resends, replays, subscriptions, outbound, .. }, out) = (&mut self.state, &mut self.wire.out);
+    /// Sends the next packet that must precede all new messages. Returns false if there is none.
+    fn catch_up(&mut self) -> bool {
+        let (State { releases, resends, replays, subscriptions, outbound, .. }, out) =
+            (&mut self.state, &mut self.wire.out);
+        if let Some(offset) = releases.pop_front() {
+            let selection = Selection { qos: QoS::ExactlyOnce, ..Selection::default() };
+            outbound.send(
+                out,
+                Outgoing { source: Source::Session { tag: None, offset }, publication: None, selection, dup: true },
+            );
+            return true;
+        }
         if let Some(resend) = resends.pop_front() {
             let selection =
                 Selection { qos: qos(resend.qos), retain: true, identifiers: resend.identifier.into_iter().collect() };
@@ -248,6 +264,17 @@ impl Session {
             outbound.send(out, Outgoing { source, publication: Some(retained.encoded.clone()), selection, dup: false });
         }
         true
+    }
+
+    /// Stops the direct delivery for a filter that now has a binding, and sends the messages that were routed before.
+    pub(super) fn finish_direct(&mut self, filter: &str) {
+        self.subscriber.iter_mut().for_each(|subscriber| subscriber.unsubscribe(filter));
+        // They must not precede retained messages that were looked up earlier.
+        while self.state.replays.is_empty()
+            && let Some(run) = self.subscriber.as_ref().and_then(|subscriber| subscriber.take())
+        {
+            self.send_direct(&run);
+        }
     }
 
     #[inline]

@@ -271,10 +271,14 @@ impl Session {
         match packet {
             Packet::Publish(publish) => self.on_publish(publish)?,
             Packet::PubRel(ack) => self.on_release(ack.id),
-            Packet::PubAck(ack) => self.state.outbound.complete(ack.id, Awaited::Ack)?,
-            Packet::PubRec(ack) if ack.reason.is_error() => self.state.outbound.complete(ack.id, Awaited::Rec)?,
+            Packet::PubAck(ack) => _ = self.state.outbound.complete(ack.id, Awaited::Ack)?,
+            Packet::PubRec(ack) if ack.reason.is_error() => _ = self.state.outbound.complete(ack.id, Awaited::Rec)?,
             Packet::PubRec(ack) => self.on_received(ack.id)?,
-            Packet::PubComp(ack) => self.state.outbound.complete(ack.id, Awaited::Comp)?,
+            Packet::PubComp(ack) => {
+                if let Some(offset) = self.state.outbound.complete(ack.id, Awaited::Comp)? {
+                    self.state.progress.complete(offset);
+                }
+            }
             Packet::Subscribe(subscribe) => self.on_subscribe(subscribe)?,
             Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe)?,
             Packet::PingReq => self.wire.out.send(&Packet::PingResp),

@@ -37,7 +37,7 @@ pub(super) enum Step {
     Leave(String),
     Add(String, Options),
     Remove(String),
-    /// Waits until all nodes route to the direct self.state.subscriptions.
+    /// Waits until all nodes route to the direct subscriptions.
     AwaitRoutes,
     /// Waits until this node has all retained messages that are committed.
     AwaitRetained,
@@ -105,7 +105,11 @@ impl Session {
                 Ok(())
             })??,
             Step::Add(filter, options) => {
-                let previous = self.state.subscriptions.insert(&filter, options);
+                let previous = self.state.subscriptions.get(&filter);
+                if previous.is_some_and(|previous| previous.path != options.path) {
+                    self.finish_direct(&filter);
+                }
+                self.state.subscriptions.insert(&filter, options);
                 self.update_subscriber(&filter, options.path);
                 if previous.is_none() && is_shared(&filter) {
                     self.state.steps.push_front(Step::ConsumeGroup(filter));
