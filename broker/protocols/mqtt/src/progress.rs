@@ -40,6 +40,9 @@ struct Record {
     released: RangeSet,
     /// The offsets of the deliveries that wait for `PUBCOMP`, even if their messages have expired.
     incomplete: RangeSet,
+    /// The sequence numbers in `received`.
+    #[serde(skip)]
+    sequences: BTreeSet<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,12 +77,11 @@ enum Request {
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    record: Record,
-    /// The sequence numbers in `record.received`.
-    sequences: BTreeSet<u64>,
+    /// Created for the first QoS 2 message.
+    record: Option<Box<Record>>,
     is_persistent: bool,
     /// The position's version and metadata, if it exists.
-    position: Option<(u64, Bytes)>,
+    position: Option<Box<(u64, Bytes)>>,
     wanted: Ticket,
     stored: Ticket,
     request: Option<Request>,
@@ -114,7 +116,7 @@ impl Progress {
 
     /// Records a QoS 2 publish of the client.
     pub(crate) fn on_publish(&mut self, id: u16) -> Receipt {
-        let record = &mut self.record;
+        let record = self.record.get_or_insert_default();
         if let Some(known) = record.received.get_mut(&id) {
             let is_handled = known.is_routed || std::mem::replace(&mut known.is_pending, true);
             return if is_handled { Receipt::Duplicate } else { Receipt::Uncertain };
@@ -124,34 +126,37 @@ impl Progress {
         }
         record.last_sequence += 1;
         record.received.insert(id, Received { sequence: record.last_sequence, is_routed: false, is_pending: true });
-        self.sequences.insert(record.last_sequence);
+        record.sequences.insert(record.last_sequence);
         Receipt::New(self.require())
     }
 
     /// The origin by which queues recognize a repeat of this publish. A clean session repeats none.
     pub(crate) fn origin(&self, id: u16) -> Option<Origin> {
-        let sequence = self.record.received.get(&id).filter(|_| self.record.origin != 0)?.sequence;
-        Some(Origin { queue: RemoteQueue::session(self.record.origin), sequence, floor: *self.sequences.first()? })
+        let record = self.record.as_ref().filter(|record| record.origin != 0)?;
+        let (sequence, floor) = (record.received.get(&id)?.sequence, *record.sequences.first()?);
+        Some(Origin { queue: RemoteQueue::session(record.origin), sequence, floor })
     }
 
     /// Records that all queues have a publish. This is stored with the next write, and matters only if the client
     /// repeats the publish after the queues have forgotten its origin.
     pub(crate) fn on_routed(&mut self, id: u16) {
-        self.record.received.entry(id).and_modify(|received| received.is_routed = true);
+        self.record.get_or_insert_default().received.entry(id).and_modify(|received| received.is_routed = true);
     }
 
     /// Frees the identifier of a publish, if it is in use. The client must not learn that before the change is stored,
     /// or its next message with this identifier could be taken for a repeat.
     pub(crate) fn forget(&mut self, id: u16) -> Option<Ticket> {
-        self.sequences.remove(&self.record.received.remove(&id)?.sequence);
+        let record = self.record.as_mut()?;
+        record.sequences.remove(&record.received.remove(&id)?.sequence);
         Some(self.require())
     }
 
     /// Records that the client has received the delivery at this offset.
     pub(crate) fn release(&mut self, offset: Offset) -> Ticket {
         if self.is_persistent {
-            self.record.released.insert_one(offset.0);
-            self.record.incomplete.insert_one(offset.0);
+            let record = self.record.get_or_insert_default();
+            record.released.insert_one(offset.0);
+            record.incomplete.insert_one(offset.0);
         }
         self.require()
     }
@@ -159,27 +164,29 @@ impl Progress {
     /// Records the `PUBCOMP` for this offset. Nothing waits for the write, but it must not be left for later: a
     /// repeated `PUBREL` could then release another message with the same identifier.
     pub(crate) fn complete(&mut self, offset: Offset) {
-        if self.record.incomplete.remove_one(offset.0) {
+        if self.record.as_mut().is_some_and(|record| record.incomplete.remove_one(offset.0)) {
             self.require();
         }
     }
 
     /// The offsets for which `PUBREL` must be sent again.
     pub(crate) fn incomplete(&self) -> impl Iterator<Item = Offset> {
-        self.record.incomplete.iter().flatten().map(Offset)
+        self.record.iter().flat_map(|record| record.incomplete.iter()).flatten().map(Offset)
     }
 
     /// Whether the client has received the delivery at this offset before.
     #[inline]
     pub(crate) fn is_released(&self, offset: Offset) -> bool {
-        self.record.released.contains(offset.0)
+        self.record.as_ref().is_some_and(|record| record.released.contains(offset.0))
     }
 
     /// Forgets the offsets below `floor`, which have left the queue.
     #[inline]
     pub(crate) fn advance(&mut self, floor: Offset) {
-        if self.record.released.first().is_some_and(|first| first < floor.0) {
-            self.record.released.remove(0..floor.0);
+        if let Some(record) = &mut self.record
+            && record.released.first().is_some_and(|first| first < floor.0)
+        {
+            record.released.remove(0..floor.0);
         }
     }
 
@@ -197,10 +204,11 @@ impl Progress {
 
     /// The request that stores all changes so far, unless the position is up to date.
     pub(crate) fn write(&mut self, unfinished: &Unfinished) -> Option<PositionRequest> {
-        let metadata = encode(&self.record, unfinished);
-        let (expected, is_current) = match &self.position {
+        let empty = Record::default();
+        let metadata = encode(self.record.as_deref().unwrap_or(&empty), unfinished);
+        let (expected, is_current) = match self.position.as_deref() {
             Some((version, stored)) => (Expected::Offset(Offset(*version)), *stored == metadata),
-            None => (Expected::Absent, metadata == encode(&Record::default(), &Unfinished::default())),
+            None => (Expected::Absent, metadata == encode(&empty, &Unfinished::default())),
         };
         if is_current {
             self.stored = self.wanted;
@@ -211,7 +219,7 @@ impl Progress {
     }
 
     fn next_version(&self) -> u64 {
-        self.position.as_ref().map_or(1, |(version, _)| version + 1)
+        self.position.as_deref().map_or(1, |(version, _)| version + 1)
     }
 
     /// Handles the queue's answer.
@@ -235,18 +243,20 @@ impl Progress {
             }
             _ => return Err(Fault::unavailable("the session's queue cannot store the QoS 2 state")),
         };
-        (self.position, self.stored) = (Some((self.next_version(), metadata)), ticket);
+        (self.position, self.stored) = (Some(Box::new((self.next_version(), metadata))), ticket);
         Ok(Next::Continue)
     }
 
     fn restore(&mut self, position: StoredPosition) -> Result<Next, Fault> {
-        let (record, unfinished): (Record, Unfinished) = postcard::from_bytes(&position.metadata).map_err(|error| {
-            let text = format_args!("cannot read the session's QoS 2 state ({error}): connect with a clean start");
-            Fault::unavailable(text)
-        })?;
-        self.sequences = record.received.values().map(|received| received.sequence).collect();
+        let (mut record, unfinished): (Record, Unfinished) =
+            postcard::from_bytes(&position.metadata).map_err(|error| {
+                let text = format_args!("cannot read the session's QoS 2 state ({error}): connect with a clean start");
+                Fault::unavailable(text)
+            })?;
+        record.sequences = record.received.values().map(|received| received.sequence).collect();
         // Copied, because a slice would keep a whole log entry alive.
-        (self.record, self.position) = (record, Some((position.offset.0, Bytes::copy_from_slice(&position.metadata))));
+        self.position = Some(Box::new((position.offset.0, Bytes::copy_from_slice(&position.metadata))));
+        self.record = Some(Box::new(record));
         Ok(Next::Resume(unfinished))
     }
 }
@@ -350,7 +360,7 @@ mod tests {
         let mut second = queue.connect();
         assert_eq!([4, 5, 6].map(|offset| second.is_released(Offset(offset))), [true, false, true]);
         second.advance(Offset(7));
-        assert!(second.record.released.is_empty());
+        assert!(!second.is_released(Offset(6)));
         assert_eq!(second.incomplete().collect::<Vec<_>>(), [Offset(6)]);
     }
 }

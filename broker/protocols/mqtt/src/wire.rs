@@ -1,15 +1,20 @@
 //! A socket with its buffers.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use warren_buffer::WriteBuffer;
 use warren_clients::net::Socket;
 use warren_mqtt::{MAX_PACKET_SIZE, Packet, PacketReader, Version};
 
 /// No further message is encoded while this many bytes are unwritten.
 const DELIVERY_BUDGET: usize = 256 << 10;
+
+/// A read buffer up to this size shows that the client sends little.
+const SMALL_BUFFER: usize = 512;
 
 pub(crate) struct Wire {
     pub(crate) socket: Socket,
@@ -70,6 +75,22 @@ impl Wire {
         // The connection is over in any case.
         let _ = tokio::time::timeout(timeout, close).await;
     }
+}
+
+/// Reads once, and returns the number of bytes. A quiet connection has no buffer while it waits. Cancel safe.
+pub(crate) fn read(
+    reader: &mut (impl AsyncRead + Unpin),
+    packets: &mut PacketReader,
+) -> impl Future<Output = io::Result<usize>> {
+    poll_fn(|context| {
+        let buffer = packets.buffer();
+        let is_small = buffer.capacity() <= SMALL_BUFFER;
+        let read = pin!(reader.read_buf(buffer)).poll(context);
+        if read.is_pending() && is_small {
+            packets.shrink();
+        }
+        read
+    })
 }
 
 /// Writes as much as the socket accepts, and returns the number of bytes. Cancel safe.

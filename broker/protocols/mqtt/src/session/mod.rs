@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use warren_broker::mqtt::Subscriber;
 use warren_buffer::WriteBuffer;
@@ -67,7 +66,7 @@ pub(crate) struct Session {
     channel: Option<Box<Channel>>,
     on_failure: OnFailure,
     /// Set while the session has direct subscriptions.
-    subscriber: Option<Subscriber>,
+    subscriber: Option<Box<Subscriber>>,
     state: State,
     inbound: Inbound,
     task: Option<Task>,
@@ -168,7 +167,7 @@ impl Session {
             }
         };
         tokio::select! {
-            read = socket.reader.read_buf(packets.buffer()), if may_read => Input::Read(read),
+            read = wire::read(&mut socket.reader, packets), if may_read => Input::Read(read),
             written = wire::write(&mut socket.writer, &mut out.buffer), if !out.buffer.is_empty() => Input::Written(written),
             event = connection.next_event() => Input::Event(event),
             () = direct => Input::Progress,
@@ -397,4 +396,19 @@ fn open_channel(ctx: &mut Context, prefetch: u16) -> Result<Box<Channel>, Fault>
     channel.deliver_unconverted();
     channel.set_consumer_prefetch(prefetch.into());
     Ok(channel)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_connection_stays_small() {
+        fn size_of_future<A, F: Future>(_: impl Fn(A) -> F) -> usize {
+            size_of::<F>()
+        }
+        // An idle connection has 10 KiB in all, most of which the socket, the runtime and the registry take.
+        let size = size_of::<Session>() + size_of_future(Session::run);
+        assert!(size <= 3584, "{size} bytes");
+    }
 }

@@ -121,7 +121,7 @@ impl Session {
                 self.update_subscriber(&filter, Path::Queue);
             }
             Step::AwaitRoutes => {
-                if let Some(installed) = self.subscriber.as_ref().map(Subscriber::installed) {
+                if let Some(installed) = self.subscriber.as_deref().map(Subscriber::installed) {
                     self.start(installed.map(|()| Ok(Vec::new())));
                 }
             }
@@ -205,7 +205,7 @@ impl Session {
         let (ctx, config) = (&self.connection.context, &self.server.config);
         let subscriber = self.subscriber.get_or_insert_with(|| {
             let (vhost, buffer) = (&ctx.access().vhost, config.subscriber_buffer.get() as usize);
-            Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer)
+            Box::new(Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer))
         });
         match path {
             Path::Direct => subscriber.subscribe(filter),
