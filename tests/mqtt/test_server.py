@@ -132,7 +132,8 @@ class Server(OnOneNode):
         t = self.t
         self.api.http("PUT", "/api/vhosts/plant")
         self.api.http("PUT", "/api/permissions/plant/guest", dict.fromkeys(("configure", "write", "read"), ".*"))
-        self.api.add_user("a:b", ".*")
+        for user in ("a:b", "outsider"):
+            self.api.add_user(user, ".*")
         inside, outside = (t.connect("same", login=login).subscribe(t.topic) for login in (("plant:guest", "guest"), ()))
         inside.publish(t.topic, b"inside", retain=True)
         self.assertEqual(inside.payloads(1), [b"inside"])
@@ -140,7 +141,7 @@ class Server(OnOneNode):
         others = [t.connect(login=login).subscribe(t.topic) for login in (("a:b", "a:b"), ("", token("app", scopes)))]
         t.assert_drained(outside, *others)
         for version, reasons in ((V3, [4, 4, 5]), (V5, [0x86, 0x86, 0x87])):
-            logins = (("guest", "wrong"), ("guest",), ("plant:a:b", "a:b"))
+            logins = (("guest", "wrong"), ("guest",), ("plant:outsider", "outsider"))
             self.assertEqual([t.login(t.open(version), login=login).reason for login in logins], reasons)
 
     def test_tls_with_a_certificate_login(self):
