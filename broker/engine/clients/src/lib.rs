@@ -25,6 +25,7 @@ mod error;
 mod events;
 pub mod handshake;
 pub mod listener;
+mod mailbox;
 pub mod net;
 mod registry;
 pub mod report;

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
@@ -18,10 +16,9 @@ use warren_broker::ports::Broker;
 use warren_membership::Usage;
 
 use crate::error::LimitError;
+use crate::mailbox;
 use crate::report::{ConnectionInfo, ConnectionReport, Protocol};
 
-/// The maximum number of requests that wait for a busy connection. The last slot is reserved for a close request.
-const MAX_REQUESTS: usize = 8;
 /// The number of closed connections whose names are retained.
 const MAX_CLOSED: usize = 4096;
 /// How long connections may take to send their reports.
@@ -50,16 +47,7 @@ struct State {
 struct Entry {
     info: Arc<ConnectionInfo>,
     access: Access,
-    requests: mpsc::Sender<Request>,
-}
-
-/// A request from the node to one of its connections.
-#[derive(Debug)]
-pub(crate) enum Request {
-    /// Close the connection for this reason.
-    Close(String),
-    /// Report the connection's state.
-    Report(oneshot::Sender<ConnectionReport>),
+    requests: mailbox::Sender,
 }
 
 impl Registry {
@@ -85,7 +73,7 @@ impl Registry {
         max_connections: usize,
         info: &Arc<ConnectionInfo>,
         access: &Access,
-    ) -> Result<(Registration, mpsc::Receiver<Request>), LimitError> {
+    ) -> Result<(Registration, mailbox::Receiver), LimitError> {
         let Access { user, vhost, .. } = access;
         let is_limited = !access.is_link();
         let (vhost_limit, user_limit) = {
@@ -110,7 +98,8 @@ impl Registry {
         }
         *state.vhosts.entry(vhost.clone()).or_default() += 1;
         state.users.entry(user.clone()).or_default().0 += 1;
-        let (requests, receiver) = mpsc::channel(MAX_REQUESTS);
+        let receiver = mailbox::Receiver::default();
+        let requests = receiver.sender();
         state.connections.insert(info.id, Entry { info: Arc::clone(info), access: access.clone(), requests });
         Ok((Registration { registry: Arc::clone(self), info: Arc::clone(info), channels: 0 }, receiver))
     }
@@ -145,12 +134,7 @@ impl Registry {
     /// Closes each connection for which `reason` returns a text, and returns their number.
     pub fn close(&self, reason: impl Fn(&ConnectionInfo, &Access) -> Option<String>) -> usize {
         let state = self.state.lock();
-        // A connection without a receiver is already closing. A full queue already contains a close request.
-        let close = |entry: &&Entry| {
-            reason(&entry.info, &entry.access).is_some_and(|reason| {
-                !matches!(entry.requests.try_send(Request::Close(reason)), Err(TrySendError::Closed(_)))
-            })
-        };
+        let close = |entry: &&Entry| reason(&entry.info, &entry.access).is_some_and(|why| entry.requests.close(why));
         state.connections.values().filter(close).count()
     }
 
@@ -168,19 +152,13 @@ impl Registry {
         &self,
         is_selected: &dyn Fn(&ConnectionInfo) -> bool,
     ) -> impl Future<Output = Vec<ConnectionReport>> + Send + use<> {
-        let request = |entry: &Entry| {
-            let (sender, report) = oneshot::channel();
-            // All requests are sent under the lock, so the capacity cannot shrink in between.
-            let has_room = entry.requests.capacity() > 1;
-            (has_room && entry.requests.try_send(Request::Report(sender)).is_ok()).then_some(report)
-        };
         let pending: Vec<_> = self
             .state
             .lock()
             .connections
             .values()
             .filter(|entry| is_selected(&entry.info))
-            .filter_map(request)
+            .filter_map(|entry| entry.requests.report())
             .collect();
         async move {
             let deadline = Instant::now() + REPORT_TIMEOUT;

@@ -16,16 +16,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use warren_broker::direct::{Inbox, Reply as DirectReply};
 use warren_broker::mqtt::Pause;
 
 use crate::channel::Channel;
-use crate::context::{Context, ProposalResult, QueueEvents};
+use crate::context::{Context, ProposalResult, QueueEvents, next_queue_events};
+use crate::mailbox::{self, Request};
 use crate::net::ReadHalf;
-use crate::registry::Request;
 use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
 use alarm::Alarm;
 pub use alarm::AlarmNotice;
@@ -44,7 +44,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Connection {
     /// The argument for the methods of this connection's channels.
     pub context: Context,
-    requests: mpsc::Receiver<Request>,
+    requests: mailbox::Receiver,
     alarm: Alarm,
     token_expiry: Option<Instant>,
     renewal: Option<Renewal>,
@@ -118,7 +118,7 @@ impl ReportRequest {
 }
 
 impl Connection {
-    pub(crate) fn new(mut context: Context, requests: mpsc::Receiver<Request>, stop: &CancellationToken) -> Self {
+    pub(crate) fn new(mut context: Context, requests: mailbox::Receiver, stop: &CancellationToken) -> Self {
         let heartbeat = Duration::from_secs(context.info.tuning.heartbeat.into());
         let tick = match (heartbeat / 2, context.settings().consumer_timeout / 4) {
             (Duration::ZERO, Duration::ZERO) => MAX_TICK,
@@ -153,7 +153,7 @@ impl Connection {
             let has_room = self.has_room(self.pending);
             let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
             return tokio::select! {
-                Some(events) = context.queue_events.recv() => {
+                Some(events) = next_queue_events(&mut context.queue_events) => {
                     context.refresh();
                     Event::Queues(context.channel_events(events))
                 }
@@ -187,7 +187,7 @@ impl Connection {
                     }
                     Event::Close(CloseReason::TokenExpired)
                 }
-                Some(request) = requests.recv() => match request {
+                request = requests.next() => match request {
                     Request::Report(sender) => Event::Report(ReportRequest(sender)),
                     Request::Close(reason) if context.access.visitor.is_some() => Event::Close(CloseReason::Redirected(reason)),
                     Request::Close(reason) => Event::Close(CloseReason::Forced(reason)),
@@ -199,7 +199,7 @@ impl Connection {
 
     /// Takes further queue events for the current turn, unless `pending` bytes of output exhaust the budget.
     pub fn more_queue_events(&mut self, pending: usize) -> Option<QueueEvents> {
-        let events = self.has_room(pending).then(|| self.context.queue_events.try_recv().ok())??;
+        let events = self.has_room(pending).then(|| self.context.queue_events.as_mut()?.try_recv().ok())??;
         Some(self.context.channel_events(events))
     }
 

@@ -59,8 +59,8 @@ pub struct Context {
     /// Unbounded, because a shard must not wait for one connection. The contents are limited at their sources:
     /// deliveries by each consumer's window, which reopens only when the socket has taken them, confirms by the publish
     /// budget, and answers by one per request. Demand reports have no such limit, so the connection must keep receiving
-    /// even while its socket is blocked.
-    pub(crate) queue_events: mpsc::UnboundedReceiver<QueueEvents>,
+    /// even while its socket is blocked. It is created for the first request to a queue.
+    pub(crate) queue_events: Option<mpsc::UnboundedReceiver<QueueEvents>>,
     pub(crate) routes: Routes,
     /// The direct replies that this connection has published since the last flush.
     pub(crate) replies: Vec<(Address, Message)>,
@@ -119,14 +119,12 @@ impl Context {
         registration: Option<Registration>,
     ) -> Self {
         let broker = clients.broker();
-        let (sender, queue_events) = mpsc::unbounded_channel();
-        broker.register(info.id, sender);
         let mut context = Self {
             process: broker.process(),
             counters: Counters::default(),
             protocol_counters: clients.registry.counters_of(info.protocol),
             batch: Batch::default(),
-            queue_events,
+            queue_events: None,
             routes: Routes::new(broker.routing(), broker.exchange_stats()),
             replies: Vec::new(),
             inbox: None,
@@ -235,6 +233,11 @@ impl Context {
         self.protocol_counters.take(&mut self.counters);
         self.routes.flush_counters();
         if !self.batch.is_empty() {
+            if self.queue_events.is_none() {
+                let (sender, receiver) = mpsc::unbounded_channel();
+                self.clients.broker.register(self.info.id, sender);
+                self.queue_events = Some(receiver);
+            }
             self.clients.broker.submit(self.batch.take());
         }
         if !self.replies.is_empty() {
@@ -266,7 +269,7 @@ impl Context {
     /// Waits for the next answer from a queue or the catalog. Returns `None` if the node is stopping. Cancel safe.
     pub(crate) async fn next_answer(&mut self) -> Option<Answer> {
         tokio::select! {
-            Some(events) = self.queue_events.recv() => Some(Answer::Queues(self.channel_events(events))),
+            Some(events) = next_queue_events(&mut self.queue_events) => Some(Answer::Queues(self.channel_events(events))),
             Some(Ok(result)) = self.proposals.join_next(), if !self.proposals.is_empty() => Some(Answer::Proposal(result)),
             else => None,
         }
@@ -316,6 +319,18 @@ impl Drop for Context {
     fn drop(&mut self) {
         self.stop_tracing();
         self.flush();
-        self.clients.broker.unregister(self.info.id);
+        if self.queue_events.is_some() {
+            self.clients.broker.unregister(self.info.id);
+        }
+    }
+}
+
+/// Waits for the next events; `None` if the node is stopping. Cancel safe.
+pub(crate) async fn next_queue_events(
+    receiver: &mut Option<mpsc::UnboundedReceiver<QueueEvents>>,
+) -> Option<QueueEvents> {
+    match receiver {
+        Some(receiver) => receiver.recv().await,
+        None => std::future::pending().await,
     }
 }

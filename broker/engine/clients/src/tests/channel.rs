@@ -68,7 +68,10 @@ async fn a_channel_prefetch_holds_deliveries_back_until_an_ack() {
     client.publish(message("q", "b")).unwrap();
     client.consume().unwrap();
     client.end_turn();
-    let outputs = client.until(|client| client.connection.context.queue_events.is_empty()).await.unwrap();
+    let outputs = client
+        .until(|client| client.connection.context.queue_events.as_ref().is_none_or(|it| it.is_empty()))
+        .await
+        .unwrap();
     assert_eq!(outputs, [reply(Reply::Consuming(&TAG)), Output::Delivered(1, "a".into())]);
     client.ack(1).unwrap();
     assert_eq!(client.outputs, [Output::Delivered(2, "b".into())]);
