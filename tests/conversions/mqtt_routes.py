@@ -11,7 +11,7 @@ from matrix import StompCluster
 class Subscribed(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(StompCluster('mqtt.listen="127.0.0.1:0"'))
+        cls.cluster = cls.enterClassContext(StompCluster('mqtt.listen="127.0.0.1:0"', "cluster.lease=5s"))
 
     def setUp(self):
         self.broker = self.enterContext(contextlib.closing(self.cluster.broker()))

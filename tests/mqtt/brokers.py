@@ -16,6 +16,8 @@ from packets import V5
 from wire import Stream, WebSocket
 
 LOGIN = ("guest", "guest")
+# On a busy machine, a node would lose the default lease and close its connections.
+LONG_LEASE = "cluster.lease=5s"
 
 
 class MqttCluster(Cluster):

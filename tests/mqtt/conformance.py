@@ -12,7 +12,7 @@ import cases.delivery
 import cases.retained
 import cases.sessions
 import cases.subscriptions
-from brokers import Mosquitto, MqttCluster, Scope
+from brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
 from packets import V3, V5
 
 STATEMENTS = tomllib.loads(pathlib.Path(__file__).with_name("statements.toml").read_text())
@@ -53,7 +53,7 @@ def main():
     report_coverage()
     chosen = [case for case in cases.CASES if any(name in case.name for name in options.names or [""])]
     deviations = STATEMENTS["mosquitto"] if options.mosquitto else {}
-    with Mosquitto() if options.mosquitto else MqttCluster(nodes=options.nodes) as broker, ThreadPoolExecutor(8) as pool:
+    with Mosquitto() if options.mosquitto else MqttCluster(LONG_LEASE, nodes=options.nodes) as broker, ThreadPoolExecutor(8) as pool:
         ports = broker.ports(), broker.ports("http/web-mqtt")
         failed = known = 0
         for case, error in zip(chosen, pool.map(lambda case: failure(case, *ports), chosen)):

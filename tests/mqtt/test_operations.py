@@ -10,12 +10,10 @@ import tempfile
 import unittest
 import urllib.error
 
-from brokers import MqttCluster, Scope
+from brokers import LONG_LEASE, MqttCluster, Scope
 from cluster import WARREN, eventually, in_sync
 from packets import V5, Kind
 
-# On a busy machine, a node would lose the default lease and close its connections.
-LONG_LEASE = "cluster.lease=5s"
 
 
 def attempt(node, *words):
