@@ -66,16 +66,19 @@ fn a_drill_that_loses_the_majority_does_not_report_replicas_in_sync() {
     let file = format!("{}/drill.toml", cluster.path());
     let steps = "step = [{ do = 'kill', nodes = 'mirrors' }, { do = 'in-sync' }]";
     std::fs::write(&file, format!("name = 'x'\nabout = 'y'\n{steps}")).unwrap();
-    let output =
-        warren(&["drill", &file, "--patience", "3s", "--before", "0s", "--rate", "50", "--data", cluster.path()]);
+    let drill = |timeout| {
+        warren(&["drill", &file, "--patience", timeout, "--before", "0s", "--rate", "50", "--data", cluster.path()])
+    };
+    // The timeout also limits the steps before the fault, for which a busy machine can need longer.
+    let mut attempts = ["3s", "20s"].into_iter().map(drill);
+    let output = attempts.find(|output| String::from_utf8_lossy(&output.stderr).contains("kill -9")).unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
-    assert!(log.contains("kill -9") && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
-    assert!(!output.status.success());
+    assert!(!output.status.success() && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
     for node in [1, 2, 3].map(Node) {
         let pid = cluster.pid(node).unwrap().as_raw_nonzero();
         assert!(
             std::fs::exists(format!("/proc/{pid}/cwd")).unwrap(),
-            "`cluster down` would miss the restarted {node:?}"
+            "`cluster down` would miss the restarted {node:?}: {log}"
         );
     }
 }

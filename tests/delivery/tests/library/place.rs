@@ -62,6 +62,10 @@ pub(crate) async fn own_broker(queues: &[&str]) -> (Arc<Place>, Broker) {
 
 async fn connect(place: fn() -> Arc<Place>, queues: &[&str]) -> (Arc<Place>, Broker) {
     let place = tokio::task::spawn_blocking(place).await.unwrap();
+    // Otherwise, the library would skip a node that starts late, and tests could not know which node it uses.
+    for uri in place.uris.split(',') {
+        eventually("a node that serves", async || Broker::connect(uri).await.ok()).await;
+    }
     let topology = queues.iter().fold(Topology::new(), |topology, queue| topology.queue(*queue));
     let broker = eventually("a cluster that serves", async || {
         let broker = Broker::connect(&place.uris).await.ok()?;
