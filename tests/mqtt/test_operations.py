@@ -15,7 +15,6 @@ from cluster import WARREN, eventually, in_sync
 from packets import V5, Kind
 
 
-
 def attempt(node, *words):
     return subprocess.run([WARREN, *words, "--node", node.http], capture_output=True, text=True, check=False)
 
@@ -79,6 +78,7 @@ class Operations(unittest.TestCase):
         self.assertEqual(attempt(node, "mqtt", "get", "site/1").stdout, "on\n")
         self.assertEqual(warren(node, "mqtt", "get", "site/2")["payload"], "/w==")
         eventually("counted once", lambda: self.metric("retained_messages") == 4)
+        self.assertTrue(0 < self.metric("retained_bytes") < self.metric("retained_limit_bytes"))
 
         self.api.add_user("viewer", ".*")
         self.api.http("PUT", "/api/users/viewer", {"password": "viewer", "tags": "management"})

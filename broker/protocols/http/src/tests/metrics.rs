@@ -104,7 +104,8 @@ async fn every_metric_of_the_alerts_and_dashboards_exists() {
     let named =
         own.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')).filter(is_name);
     let missing: BTreeSet<&str> = named.filter(|name| !there.contains(name)).collect();
-    assert_eq!(missing, BTreeSet::new(), "{text}");
+    // Only the leader of an MQTT state stream has this series. `tests/mqtt/test_operations.py` checks it.
+    assert_eq!(missing, BTreeSet::from(["warren_mqtt_retained_bytes"]), "{text}");
 }
 
 #[tokio::test]
