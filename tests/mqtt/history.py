@@ -25,7 +25,7 @@ class History:
     received: dict = dataclasses.field(default_factory=lambda: collections.defaultdict(list))
     # For each new subscription: the highest number that was acknowledged or delivered before, and the retained number.
     retained: list = dataclasses.field(default_factory=list)
-    # Violations that a client recognizes by itself.
+    # Violations that a client recognizes without the other clients' histories.
     defects: list = dataclasses.field(default_factory=list)
 
 

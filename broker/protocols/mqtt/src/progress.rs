@@ -55,7 +55,7 @@ struct Received {
     is_pending: bool,
 }
 
-/// What to do with a QoS 2 publish.
+/// The treatment of a received QoS 2 publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receipt {
     /// Route it once this change is stored.
@@ -261,7 +261,7 @@ impl Progress {
     }
 }
 
-/// What the connection does after an answer.
+/// The connection's next action after an answer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Continue,

@@ -37,7 +37,7 @@ const IMPORT_PAUSE: u64 = 5_000;
 /// How often groups are checked for members. A queue is deleted if two checks in a row find none.
 const GROUP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a finished job releases.
+/// The work that a finished job no longer reserves.
 enum Done {
     Clients(Vec<Arc<str>>),
     Records,

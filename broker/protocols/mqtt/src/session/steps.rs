@@ -48,7 +48,7 @@ pub(super) enum Step {
     Fail(Fault),
 }
 
-/// What follows an error of the channel's current operation.
+/// The reaction to an error of the channel's current operation.
 #[derive(Debug, Default)]
 pub(super) enum OnFailure {
     #[default]
