@@ -112,7 +112,7 @@ simulate: prerequisites ## Simulate clusters with injected faults (SEEDS=2000, o
 
 .PHONY: scale
 scale: prerequisites ## Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)
-	RUSTC_WRAPPER= $(CARGO) test --release --locked --package warren-catalog --package warren-membership --lib \
+	$(CARGO) test --release --locked --package warren-catalog --package warren-membership --lib \
 		-- scale::a_hundred_nodes --ignored --nocapture --test-threads 1
 
 .PHONY: model
