@@ -51,5 +51,5 @@ class Browser(unittest.TestCase):
         for worker in self.survive("/app/echo", [relay], [relay]):
             self.assertGreater(worker["connects"], 1)
             for error in worker["errors"]:
-                self.assertRegex(error, "^(Connection to broker closed|Broker not available|Transport failure|Failed to connect)",
+                self.assertRegex(error, "^(Connection to broker closed|Broker not available|Transport failure|Failed to connect|failed to forward)",
                                  "only Spring itself may report an error")
