@@ -88,7 +88,7 @@ def rabbitmq(is_idle: bool) -> Iterator[Broker]:
 @contextlib.contextmanager
 def mosquitto(_is_idle: bool) -> Iterator[Broker]:
     port = free_port()
-    lines = [f"listener {port} 127.0.0.1", f"user {getpass.getuser()}", "allow_anonymous true", "log_dest none", "set_tcp_nodelay true",
+    lines = [f"listener {port} 127.0.0.1", f"user {getpass.getuser()}", "allow_anonymous true", "log_dest none",
              "max_inflight_messages 1000", "max_queued_messages 0"]
     with tempfile.NamedTemporaryFile("w", suffix=".conf") as config:
         print(*lines, sep="\n", file=config, flush=True)
