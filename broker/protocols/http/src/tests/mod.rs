@@ -97,14 +97,15 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
     let registry = Arc::<Registry>::default();
     let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default());
     let mqtt = warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0 };
+    let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true));
     Services {
         cluster: cluster.clone(),
         control: empty.clone(),
         queues: cluster.clone(),
-        mqtt: warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true)),
+        mqtt: mqtt.clone(),
         clients,
         links: Arc::default(),
-        metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), registry)),
+        metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), registry).with_mqtt(mqtt)),
         backups: Backups::new(cluster.clone(), empty.clone()),
         standby: Standby::new(cluster.clone(), empty.clone(), empty),
     }
