@@ -7,6 +7,7 @@ use std::time::Duration;
 use warren_broker::restart;
 use warren_config::rabbitmq::{self, Environment, Loaded};
 use warren_config::{Config, load};
+use warren_local_cluster::process::write_pid_file;
 use warren_node::LogLines;
 
 use super::error::ValueError;
@@ -128,7 +129,7 @@ impl PidFile {
         if let Some(folder) = path.parent().filter(|folder| *folder != Path::new("")) {
             std::fs::create_dir_all(folder).map_err(CliError::file("create the directory", folder))?;
         }
-        std::fs::write(&path, std::process::id().to_string()).map_err(CliError::file("write", &path))?;
+        write_pid_file(&path, std::process::id()).map_err(CliError::file("write", &path))?;
         Ok(Self(path))
     }
 }

@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -68,8 +69,21 @@ pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterErr
         .spawn()
         .map_err(ClusterError::file("run", &program))?;
     // The node writes this file too, but a `stop` before that would miss the process.
-    std::fs::write(node.pid_file(), child.id().to_string()).map_err(ClusterError::file("write", &node.pid_file()))?;
+    write_pid_file(&node.pid_file(), child.id()).map_err(ClusterError::file("write", &node.pid_file()))?;
     Ok(child)
+}
+
+/// Writes a pid file without emptying it first, so that a reader never misses a pid that the file already has.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write_pid_file(path: &Path, pid: u32) -> io::Result<()> {
+    // Renaming a new file would need a writable directory, and would fail for a mounted file.
+    let mut file = OpenOptions::new().create(true).write(true).truncate(false).open(path)?;
+    let text = pid.to_string();
+    file.write_all(text.as_bytes())?;
+    let length = text.len() as u64;
+    if file.metadata()?.len() > length { file.set_len(length) } else { Ok(()) }
 }
 
 /// The process that runs a node, if there is one. The pid file counts only if its process is really
@@ -160,6 +174,23 @@ pub(super) fn log_tail(node: &Node, lines: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A node writes its pid file again after its parent has, possibly while `cluster down` reads it.
+    #[test]
+    fn a_pid_file_stays_readable_while_it_is_written_again() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        write_pid_file(file.path(), 1_234_567)?;
+        write_pid_file(file.path(), 42)?;
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..5_000).try_for_each(|_| write_pid_file(file.path(), 42)));
+            loop {
+                assert_eq!(std::fs::read_to_string(file.path())?, "42");
+                if writer.is_finished() {
+                    return writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                }
+            }
+        })
+    }
 
     /// Otherwise a node that is restarted right after a kill finds its own port in use.
     #[test]
