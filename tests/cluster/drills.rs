@@ -70,10 +70,13 @@ fn a_drill_that_loses_the_majority_does_not_report_replicas_in_sync() {
         warren(&["drill", &file, "--patience", timeout, "--before", "0s", "--rate", "50", "--data", cluster.path()])
     };
     // The timeout also limits the steps before the fault, for which a busy machine can need longer.
-    let mut attempts = ["3s", "20s"].into_iter().map(drill);
-    let output = attempts.find(|output| String::from_utf8_lossy(&output.stderr).contains("kill -9")).unwrap();
+    let mut output = drill("3s");
+    if !String::from_utf8_lossy(&output.stderr).contains("kill -9") {
+        output = drill("20s");
+    }
     let log = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
+    assert!(log.contains("kill -9") && !log.lines().any(|line| line == "all replicas are in sync"), "{log}");
+    assert!(!output.status.success(), "{log}");
     for node in [1, 2, 3].map(Node) {
         let pid = cluster.pid(node).unwrap().as_raw_nonzero();
         assert!(
