@@ -78,12 +78,13 @@ pub(crate) struct Parts {
 impl Core {
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { config, process, address, database, peers, proposals, writes } = parts;
+        let nonce = rand::random();
         Self {
             process,
-            nonce: rand::random(),
+            nonce,
             address,
             database,
-            catalog: Catalog::new(),
+            catalog: Catalog::new(process, nonce),
             peers,
             liveness: Liveness::new(process),
             leases: Leases::new(clock::micros(config.timing.lease_elsewhere())),

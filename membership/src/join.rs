@@ -209,12 +209,7 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
             Err(ProposeError::Refused(refusal)) => return Err(MembershipError::Refused(refusal.to_string())),
         }
     }
-    let mut nodes = core.catalog.nodes();
-    while !core.catalog.state().is_registered(&core.process) {
-        if nodes.changed().await.is_err() {
-            return Err(MembershipError::Stopped);
-        }
-    }
+    core.catalog.until_current().await;
     Ok(())
 }
 

@@ -79,6 +79,9 @@ pub use crate::view::{NodeView, RaftRole};
 
 /// Is notified of changes of the catalog. Called in log order, from one task, under a read lock of
 /// the state: use the `state` given, not [`Membership::state`], return quickly, and never wait.
+///
+/// The first state is the one that contains this process's registration. The states that a starting node replays
+/// are older than its stored data, and are not passed on.
 pub trait Observer: Send + Sync {
     /// The whole state was replaced: at the start, or by a snapshot.
     fn reset(&self, state: &State);

@@ -8,6 +8,7 @@ mod backups;
 mod cluster_secret;
 mod disks;
 mod drills;
+mod durability;
 mod elastic;
 mod forming;
 mod guards;

@@ -10,6 +10,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::{Change, State};
+use warren_replication::types::Process;
 
 use super::snapshots::{Snapshots, pack, unpack};
 use super::watched::Watched;
@@ -23,17 +24,23 @@ const GIVE_WAY: Duration = Duration::from_millis(50);
 /// The catalog's state and how far it is applied, for all of this node.
 pub(crate) struct Catalog {
     state: RwLock<State>,
+    /// This process and its nonce, which identify its registration.
+    registration: (Process, u64),
     observer: OnceLock<Arc<dyn Observer>>,
+    /// Whether the observer has seen a state with this process's registration.
+    is_current: watch::Sender<bool>,
     applied: watch::Sender<u64>,
     nodes: watch::Sender<()>,
     pub(super) watched: Watched,
 }
 
 impl Catalog {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(process: Process, nonce: u64) -> Self {
         Self {
             state: RwLock::new(State::default()),
+            registration: (process, nonce),
             observer: OnceLock::new(),
+            is_current: watch::channel(false).0,
             applied: watch::channel(0).0,
             nodes: watch::channel(()).0,
             watched: Watched::default(),
@@ -62,14 +69,39 @@ impl Catalog {
         self.observer.set(observer)
     }
 
+    /// Waits until this process's registration is applied and the observer has seen it.
+    pub(crate) async fn until_current(&self) {
+        // The sender is a field of `self`, so the wait cannot fail.
+        let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;
+    }
+
+    /// Passes a state to the observer, with the changes that led to it, or with `None` if it was replaced.
+    ///
+    /// A starting node replays states that are older than the data on its disk: one from before a move would make it
+    /// delete the moved replica. Every state that an earlier process acted on precedes this process's registration,
+    /// so the observer sees nothing before that (§5.6).
+    fn notify(&self, state: &State, changes: Option<&[Change]>) {
+        let was_current = *self.is_current.borrow();
+        let (process, nonce) = self.registration;
+        if !was_current && state.node(process.node).is_none_or(|node| (node.process, node.nonce) != (process, nonce)) {
+            return;
+        }
+        match (self.observer.get(), changes.filter(|_| was_current)) {
+            (Some(observer), None) => observer.reset(state),
+            (Some(observer), Some(changes)) if !changes.is_empty() => observer.applied(state, changes),
+            _ => {}
+        }
+        if !was_current {
+            self.is_current.send_replace(true);
+        }
+    }
+
     /// Replaces the whole state.
     fn reset(&self, state: State, index: u64) {
         let mut place = self.state.write();
         *place = state;
         let place = RwLockWriteGuard::downgrade(place);
-        if let Some(observer) = self.observer.get() {
-            observer.reset(&place);
-        }
+        self.notify(&place, None);
         drop(place);
         self.nodes.send_replace(());
         self.applied.send_replace(index);
@@ -92,9 +124,7 @@ impl Catalog {
                 changes.extend(changed);
             }
             let state = RwLockWriteGuard::downgrade(state);
-            if let (false, Some(observer)) = (changes.is_empty(), self.observer.get()) {
-                observer.applied(&state, &changes);
-            }
+            self.notify(&state, Some(&changes));
             drop(state);
             if changes.iter().any(|change| matches!(change, Change::Node(..) | Change::NodeForgotten(_))) {
                 self.nodes.send_replace(());
@@ -217,11 +247,13 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 #[cfg(test)]
 mod tests {
+    use warren_replication::types::{Boot, Incarnation, NodeId};
+
     use super::*;
 
     #[test]
     fn a_reader_that_waits_for_another_one_does_not_stop_the_node() {
-        let catalog = Catalog::new();
+        let catalog = Catalog::new(Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) }, 0);
         let (read, has_read) = std::sync::mpsc::channel();
         std::thread::scope(|threads| {
             let first = catalog.state();

@@ -285,7 +285,7 @@ async fn a_node_that_missed_too_much_gets_a_snapshot() {
     }
     cluster.restart(2).await.unwrap();
     assert!(cluster.nodes[2].has_vhost("v99"));
-    assert!(cluster.nodes[2].observer.resets() > 1, "by a snapshot, not by the log");
+    assert_eq!(cluster.nodes[2].observer.resets(), 1, "the observer saw a state from before the registration");
     let fourth = cluster.add("d").await.unwrap();
     assert!(cluster.nodes[fourth].has_vhost("v99"));
 }
