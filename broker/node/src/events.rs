@@ -72,6 +72,9 @@ impl CatalogEvents {
         if state.reads_format_3() {
             self.shards.allow_format_3();
         }
+        if state.reads_format_4() {
+            self.shards.allow_format_4();
+        }
         self.shards.catalog(Input::Queue(QueueInfo {
             queue,
             assignment: Arc::clone(&record.assignment),

@@ -24,7 +24,7 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
-    let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), ..Rules::default() };
+    let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), format_4: state.reads_format_4(), ..Rules::default() };
     if queue.is_mqtt_state_stream() {
         // No policy may limit its age or size.
         let compaction = Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, min_lag: 0 });
@@ -49,6 +49,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     Arc::new(Rules {
         once: once.collect(),
         format_3: common.format_3,
+        format_4: common.format_4,
         standby: common.standby,
         compaction: rules.compaction.filter(|_| common.format_3),
         groups: state.message_groups(id),
@@ -136,6 +137,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         retry: None,
         reschedules: false,
         format_3: false,
+        format_4: false,
     }
 }
 

@@ -22,8 +22,8 @@ use super::unclean::Takeover;
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
 /// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
 /// message groups and partitions, moves of replicas between nodes, patterns in PCRE syntax, commands for
-/// super streams, and the optional prefix `rabbit@` in the node lists of policies.
-pub const VERSION: u32 = 8;
+/// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4.
+pub const VERSION: u32 = 9;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
@@ -82,6 +82,12 @@ impl State {
         self.version >= 8
     }
 
+    /// Whether every node can read storage format 4.
+    #[must_use]
+    pub const fn reads_format_4(&self) -> bool {
+        self.version >= 9
+    }
+
     /// Whether the arguments and policy keys for message groups and partitions have an effect.
     #[must_use]
     pub const fn distributes_messages(&self) -> bool {
@@ -132,6 +138,7 @@ impl State {
             // Version 0 is a new cluster or release 0.1.0. Both have policies from files only.
             let may_have_orphans = self.version > 0 && !self.deletes_policies_with_vhost();
             let reaches_eight = self.version < 8 && to >= 8;
+            let changes_format = reaches_eight || (self.version < 9 && to >= 9);
             self.version = to;
             if may_have_orphans && self.deletes_policies_with_vhost() {
                 self.remove_orphaned_policies(changes);
@@ -144,9 +151,9 @@ impl State {
             if to >= 5 {
                 self.drain_voters();
             }
-            // The routes and rules of delayed-message exchanges depend on the version, and notes concern all queues.
+            // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.
             changes.push(Change::Policies);
-            let affected = self.queues.iter().filter(|(_, queue)| reaches_eight || queue.waiting_room_of.is_some());
+            let affected = self.queues.iter().filter(|(_, queue)| changes_format || queue.waiting_room_of.is_some());
             changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.
             self.replan_all(changes);

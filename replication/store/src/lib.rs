@@ -98,6 +98,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// Lets the store use storage format 3, because the node can no longer be rolled back to an earlier release.
     fn allow_format_3(&self) {}
 
+    /// The same for storage format 4.
+    fn allow_format_4(&self) {}
+
     /// Announces that entries which are written in the next seconds will probably be read.
     fn expect_reads(&self) {}
 

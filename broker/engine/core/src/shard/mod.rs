@@ -174,6 +174,11 @@ impl Shards {
         self.inner.store.allow_format_3();
     }
 
+    /// See [`LogStore::allow_format_4`].
+    pub fn allow_format_4(&self) {
+        self.inner.store.allow_format_4();
+    }
+
     /// Limits the bytes per second that this node sends to these replicas, together, while they catch up.
     pub fn limit_moves(&self, bandwidth: Option<u64>, replicas: BTreeSet<(QueueId, NodeId)>) {
         self.inner.throttle.set(bandwidth, replicas);
