@@ -24,7 +24,12 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
-    let common = Rules { standby: standby::is_passive(state), format_3: state.reads_format_3(), format_4: state.reads_format_4(), ..Rules::default() };
+    let common = Rules {
+        standby: standby::is_passive(state),
+        format_3: state.reads_format_3(),
+        format_4: state.reads_format_4(),
+        ..Rules::default()
+    };
     if queue.is_mqtt_state_stream() {
         // No policy may limit its age or size.
         let compaction = Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, min_lag: 0 });

@@ -21,7 +21,7 @@ use crate::log::Log;
 use crate::message::MirrorMessage;
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
-use crate::record::Entry;
+use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
 use crate::types::{Damage, Index, Moment, NodeId, Position, Version};
@@ -107,6 +107,17 @@ impl ReplicaState {
     pub(crate) fn sound(&self) -> Index {
         let durable = self.disk.durable();
         self.damage().map_or(durable, |damage| durable.min(damage.entry.before()))
+    }
+
+    /// The place of the first damaged entry among those that were read from index `first` on. An intact entry with
+    /// another index or epoch comes from a misplaced or lost write, and counts as damaged.
+    pub(crate) fn first_damaged(&self, first: Index, entries: &[Bytes]) -> Option<usize> {
+        let indexes = std::iter::successors(Some(first), |index| index.0.checked_add(1).map(Index));
+        entries.iter().zip(indexes).position(|(entry, index)| match record::verify(entry, index) {
+            // Beyond the durable index, the store may still have an entry that was truncated.
+            Ok(position) => index <= self.disk.durable() && !self.log.holds(position),
+            Err(_) => true,
+        })
     }
 
     /// Notes that an entry is damaged. Returns false if this is known already, or if the entry is

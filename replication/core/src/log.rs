@@ -288,8 +288,10 @@ impl Log {
     /// it.
     pub(crate) fn put_back(&mut self, entry: Entry, bytes: &Bytes) {
         let at = entry.position.index;
+        // An applied entry has no placeholder: the checkpoint contains its records.
+        let is_missing = |pending: &Pending| pending.entry.position == entry.position && pending.body == Body::Missing;
         let place = self.pending.partition_point(|pending| pending.entry.position.index < at);
-        if self.pending.get(place).is_none_or(|pending| pending.body != Body::Missing) {
+        if !self.pending.get(place).is_some_and(is_missing) {
             return;
         }
         let behind = self.marks.marks.iter_mut().filter(|mark| mark.index > at).map(|mark| &mut mark.bytes);

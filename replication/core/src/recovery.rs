@@ -33,7 +33,7 @@ pub enum RecoveryError {
         /// The reason.
         error: RecordError,
     },
-    /// The log has a hole, or its epochs go back.
+    /// The log has a hole.
     #[error("queue {queue}: entry {found} does not follow {after}")]
     Gap {
         /// The queue.
@@ -127,36 +127,36 @@ impl Recovery {
     /// order without gaps. `bytes` is empty if the entry cannot be read.
     ///
     /// # Errors
-    /// The entry is of an unknown format, or does not follow the one before.
+    /// The entry is of an unknown format, or the index does not follow the one before.
     pub fn push(&mut self, index: Index, bytes: Bytes) -> Result<(), RecoveryError> {
         if self.damaged.is_lost() {
             return Ok(());
         }
         let (queue, after) = (self.queue, self.log.last());
         let applied = index <= self.queue_state.applied().index;
+        if !applied && index.0 != after.index.0 + self.unread + 1 {
+            return Err(RecoveryError::Gap { queue, after: after.index, found: index });
+        }
         let entry = match Entry::decode(&bytes) {
-            Ok(entry) => entry,
-            Err(_) if record::check(&bytes).is_err() => {
-                if applied {
-                    self.damaged.add(index)
-                } else {
-                    self.unread += 1
-                }
-                return Ok(());
-            }
+            Ok(entry) => Some(entry),
+            Err(_) if record::check(&bytes).is_err() => None,
             Err(error) => return Err(RecoveryError::Entry { queue, after: after.index, error }),
         };
-        let position = entry.position;
-        let follows = match applied {
-            true => self.log.holds(position),
-            false => position.index.0 == after.index.0 + self.unread + 1 && position.epoch >= after.epoch,
-        };
-        if !follows || position.index != index {
-            return Err(RecoveryError::Gap { queue, after: after.index, found: position.index });
-        }
+        // An intact entry with another index or epoch comes from a misplaced or lost write.
+        let entry = entry.filter(|Entry { position, .. }| {
+            position.index == index && if applied { self.log.holds(*position) } else { position.epoch >= after.epoch }
+        });
         if applied {
+            if entry.is_none() {
+                self.damaged.add(index);
+            }
             return Ok(());
         }
+        let Some(entry) = entry else {
+            self.unread += 1;
+            return Ok(());
+        };
+        let position = entry.position;
         let missing = std::mem::take(&mut self.unread);
         if missing > 0 {
             let Some(epoch) = epoch_between(after.epoch, missing, &entry) else {

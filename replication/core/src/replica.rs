@@ -13,7 +13,6 @@ use crate::leader::{Leader, Unfit};
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Broken, Mirror};
 use crate::mutation::{self, Mutation};
-use crate::record;
 use crate::recovery::Recovery;
 use crate::replica_state::ReplicaState;
 use crate::settings::Settings;
@@ -362,7 +361,7 @@ impl Replica {
     }
 
     fn on_read(&mut self, now: Moment, reader: NodeId, first: Index, mut entries: Vec<Bytes>, out: &mut Vec<Action>) {
-        if let Some(nth) = entries.iter().position(|entry| record::check(entry).is_err()) {
+        if let Some(nth) = self.first_damaged(first, &entries) {
             entries.truncate(nth);
             self.on_damage(now, Index(first.0.saturating_add(nth as u64)), out);
         }

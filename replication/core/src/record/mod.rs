@@ -51,6 +51,9 @@ pub enum RecordError {
     /// The bytes are not what was written: fetch the entry again (§5.4).
     #[error("entry fails its checksum")]
     Checksum,
+    /// An intact entry with this index was found in the place of another one.
+    #[error("entry {0} is stored in the place of another one")]
+    Misplaced(Index),
     /// Written by a version that this one does not know.
     #[error("entry format {0} is not known here")]
     Format(u8),
@@ -262,6 +265,16 @@ pub fn check(entry: &Bytes) -> Result<(), RecordError> {
     let mut reader = Reader::new(entry);
     let crc = reader.u32()?;
     if crc_fast::crc32_iscsi(reader.bytes(reader.remaining())?) == crc { Ok(()) } else { Err(RecordError::Checksum) }
+}
+
+/// Verifies an entry that was read from the store under this index: its checksum, and that it has this index.
+///
+/// # Errors
+/// [`RecordError::Checksum`] or [`RecordError::Misplaced`], or the bytes are no entry at all.
+pub fn verify(entry: &Bytes, index: Index) -> Result<Position, RecordError> {
+    check(entry)?;
+    let found = position(entry)?;
+    if found.index == index { Ok(found) } else { Err(RecordError::Misplaced(found.index)) }
 }
 
 struct Head {

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{Replica, Role};
 use crate::positions::StoredPosition;
 use crate::producers::Producers;
@@ -129,6 +131,13 @@ impl Replica {
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.state.damage()
+    }
+
+    /// The place of the first damaged entry among those that were read from index `first` on: its checksum, index or
+    /// epoch is wrong (§5.4). The reader must report it with [`Event::Damaged`](crate::step::Event::Damaged).
+    #[must_use]
+    pub fn first_damaged(&self, first: Index, entries: &[Bytes]) -> Option<usize> {
+        self.state.first_damaged(first, entries)
     }
 
     /// The index up to which this process has synced its log.

@@ -79,6 +79,51 @@ fn a_damaged_entry_comes_back_from_any_other_replica() {
     assert!(mirror.pass(Settings::default().proposal_retry).contains(&Action::Damaged(None)));
 }
 
+/// §5.4: a repair of entries on both sides of the checkpoint puts each one into its own place.
+#[test]
+fn a_repaired_entry_from_before_the_checkpoint_does_not_replace_a_later_one() {
+    let [one, two, three, four] = log();
+    let mut earlier = Bench::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 2, ..prompt() });
+    earlier.step(assigned(1, 1, process(B), &[A, B], 1));
+    earlier.append(1, at(0, 0), 2, vec![one.clone(), two.clone()]);
+    let checkpoint = earlier.persist().into_iter().find_map(|action| match action {
+        Action::Write(Write::Checkpoint { checkpoint, .. }) => Some(checkpoint),
+        _ => None,
+    });
+    let mut recovery = Recovery::new(QueueId(1), Epoch(1), checkpoint).unwrap();
+    assert_eq!(recovery.first(), Index(3));
+    for (index, entry) in (1..).zip([Bytes::new(), Bytes::new(), Bytes::new(), four]) {
+        recovery.push(Index(index), entry).unwrap();
+    }
+    let mut mirror = Bench::new(recovery);
+    mirror.step(told(assigned(1, 1, process(B), &[A, B], 1), damage(1, false)));
+    mirror.hear(process(B), MirrorMessage::Fetched { entries: vec![one, two, three] });
+    mirror.append(1, at(1, 4), 4, Vec::new());
+    mirror.persist();
+    assert_eq!((mirror.replica.damage(), mirror.replica.queue_state().live().len()), (None, 4));
+}
+
+/// §5.4: an intact entry with another index or epoch is damage, at the start and on a read.
+#[test]
+fn a_misplaced_or_stale_entry_is_damage() {
+    let [one, two, three, four] = log();
+    assert_eq!(found(&[one.clone(), four.clone(), three.clone()]).replica.damage(), damage(2, false));
+    let later = [1, 2, 3].map(|index| entry(2, index, index - 1, &[index]));
+    assert_eq!(found(&[later[0].clone(), two.clone(), later[2].clone()]).replica.damage(), damage(2, false));
+
+    for wrong in [four, later[1].clone()] {
+        let mut mirror = found(&[one.clone(), two.clone(), three.clone()]);
+        mirror.step(assigned(1, 1, process(B), &[A, B], 1));
+        mirror.persist();
+        mirror.hear(process(B), MirrorMessage::Fetch { first: at(1, 1), last: Index(2) });
+        let answer =
+            mirror.step(Event::LogRead { reader: NodeId(B), first: Index(1), entries: vec![one.clone(), wrong] });
+        assert_eq!(mirror.replica.damage(), damage(2, false));
+        let message = MirrorMessage::Fetched { entries: vec![one.clone()] };
+        assert!(answer.contains(&Action::Send { to: NodeId(B), message }));
+    }
+}
+
 /// §5.4 †: a process with a damaged copy never leads, however it came to be elected.
 #[test]
 pub(crate) fn a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resigns() {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use warren_replication::record;
 use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, Offset, QueueId};
 
@@ -101,7 +100,7 @@ impl LocalQueue {
         if let Reader::Replica(reader) = reader {
             return self.step(Event::LogRead { reader, first, entries }, turn);
         }
-        if let Some(nth) = entries.iter().position(|entry| record::check(entry).is_err()) {
+        if let Some(nth) = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries)) {
             entries.truncate(nth);
             self.step(Event::Damaged(Index(first.0 + nth as u64)), turn);
         }
