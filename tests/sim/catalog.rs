@@ -88,6 +88,9 @@ pub(crate) fn command(queue: QueueId, request: CatalogRequest, process: Process,
         CatalogRequest::Resign(from) => {
             Command::Resign { queue, epoch: from.epoch, version: from.version, live, released: false }
         }
+        CatalogRequest::Contest(from) => {
+            Command::Resign { queue, epoch: from.epoch, version: from.version, live: vec![process], released: false }
+        }
         CatalogRequest::Offer { to, end } => Command::Offer { queue, epoch: to.epoch, process, end },
         CatalogRequest::Witness { epoch, next } => Command::Witness { queue, process, epoch, next },
         CatalogRequest::Damaged(damage) => Command::Damaged { queue, process, damage },

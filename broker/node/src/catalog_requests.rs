@@ -72,9 +72,10 @@ impl Wanted {
 fn epoch(request: &CatalogRequest) -> Epoch {
     match request {
         CatalogRequest::Isr { from, .. } | CatalogRequest::HandOver { from, .. } => from.epoch,
-        CatalogRequest::Resign(from) | CatalogRequest::KeepLeading(from) | CatalogRequest::DeleteUnused(from) => {
-            from.epoch
-        }
+        CatalogRequest::Resign(from)
+        | CatalogRequest::Contest(from)
+        | CatalogRequest::KeepLeading(from)
+        | CatalogRequest::DeleteUnused(from) => from.epoch,
         CatalogRequest::Offer { to, .. } => to.epoch,
         CatalogRequest::Witness { epoch, .. } => *epoch,
         CatalogRequest::Damaged(_) | CatalogRequest::AddPartitions(_) | CatalogRequest::PartitionClear(_) => {
@@ -135,6 +136,11 @@ impl Proposals {
             }
             CatalogRequest::Resign(from) => {
                 Command::Resign { queue, epoch: from.epoch, version: from.version, live: self.live(), released: false }
+            }
+            CatalogRequest::Contest(from) => {
+                // With this process as the only candidate, the command of earlier releases elects it.
+                let live = vec![self.membership.process()];
+                Command::Resign { queue, epoch: from.epoch, version: from.version, live, released: false }
             }
             CatalogRequest::Damaged(damage) => Command::Damaged { queue, process: self.membership.process(), damage },
             CatalogRequest::HandOver { from, to } => Command::Handover {

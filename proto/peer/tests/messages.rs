@@ -185,10 +185,10 @@ fn mirror() -> impl Strategy<Value = MirrorMessage> {
     let epoch = || any::<u64>().prop_map(Epoch);
     let index = || any::<u64>().prop_map(Index);
     prop_oneof![
-        (epoch(), any::<u64>(), position(), index(), position(), vec(bytes(50), 0..5)).prop_map(
-            |(epoch, version, prev, commit, unclean, entries)| {
+        (epoch(), any::<u64>(), position(), index(), position(), any::<Option<bool>>(), vec(bytes(50), 0..5)).prop_map(
+            |(epoch, version, prev, commit, unclean, proven, entries)| {
                 let version = Version(version);
-                MirrorMessage::Append { epoch, version, prev, commit, unclean, entries }
+                MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries }
             }
         ),
         (epoch(), any::<u64>(), bytes(50), prop::option::of((position(), index()))).prop_map(
@@ -200,11 +200,12 @@ fn mirror() -> impl Strategy<Value = MirrorMessage> {
         (epoch(), any::<u64>(), index(), any::<bool>()).prop_map(|(epoch, version, index, received)| {
             MirrorMessage::Durable { epoch, version: Version(version), index, received }
         }),
-        (epoch(), position(), index(), any::<bool>(), vec(position(), 0..5)).prop_map(
-            |(epoch, last, base, left_behind, history)| MirrorMessage::Diverged {
+        (epoch(), position(), index(), position(), any::<bool>(), vec(position(), 0..5)).prop_map(
+            |(epoch, last, base, committed, left_behind, history)| MirrorMessage::Diverged {
                 epoch,
                 last,
                 base,
+                committed,
                 left_behind,
                 history
             }
@@ -324,7 +325,8 @@ fn receive(turn: Bytes) -> Vec<(QueueId, QueueMessage)> {
 
 fn append(entry: Bytes) -> (QueueId, QueueMessage) {
     let (epoch, version, prev, commit) = (Epoch(1), Version(1), Position::default(), Index(0));
-    let append = MirrorMessage::Append { epoch, version, prev, commit, unclean: prev, entries: vec![entry] };
+    let append =
+        MirrorMessage::Append { epoch, version, prev, commit, unclean: prev, proven: None, entries: vec![entry] };
     (QueueId(1), QueueMessage::Mirror(append))
 }
 
@@ -487,6 +489,7 @@ fn messages_are_slices_of_what_was_received() {
         prev: Position::default(),
         commit: Index(0),
         unclean: Position::default(),
+        proven: Some(true),
         entries: vec![Bytes::from(vec![8; 5000])],
     };
     let turn =

@@ -241,7 +241,13 @@ impl ReplicaState {
             return false;
         }
         let write = if from > Index(0) {
-            Write::Truncate { from, aside: false }
+            // Only a leader that lacked committed entries has readable ones from there on (§5.2).
+            let aside = from <= self.log.last().index;
+            if aside {
+                self.log.truncate(from, self.queue_state.next_offset());
+                self.disk.clip(from.before());
+            }
+            Write::Truncate { from, aside }
         } else {
             (self.log, self.queue_state, self.compaction) =
                 (Log::default(), QueueState::default(), Compaction::default());

@@ -256,9 +256,11 @@ impl Leader {
         let time = state.wall.max(state.log.time());
         records.extend(self.timestamp_note(&messages, time, state));
         let layout = Layout::choose(&messages, state.format_3 || !blocks.is_empty());
-        let bytes = Entry::encode_with_blocks(layout, (position, first_offset, time), &records, &blocks, &messages);
+        let committed = state.queue_state.applied().index;
+        let bytes =
+            Entry::encode_with_blocks(layout, (position, first_offset, time, committed), &records, &blocks, &messages);
         let expiring = record::has_special(&blocks, &messages);
-        let entry = Entry { position, first_offset, time, messages: offsets as u32, expiring, records };
+        let entry = Entry { position, first_offset, time, messages: offsets as u32, expiring, committed, records };
         if state.assignment.as_ref().is_some_and(|assignment| assignment.max_lag.is_some()) {
             self.trail.push(position.index, entry.messages, bytes.len(), now);
         }
@@ -432,6 +434,7 @@ impl Leader {
                 }
             }
             state.apply(commit, Some(out));
+            state.is_proven |= state.queue_state.applied().epoch == state.known;
             self.pace.committed(commit, now);
             // Under manual synchronization, mirrors may have waited for these messages to be
             // consumed (§5.3).

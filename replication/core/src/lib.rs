@@ -8,6 +8,7 @@
 mod checkpoint;
 mod codec;
 mod compaction;
+mod conflict;
 pub mod counters;
 mod damage;
 mod disk;

@@ -277,7 +277,8 @@ impl Log {
     /// Appends a placeholder for an entry of which only the position is known (§5.4).
     pub(crate) fn miss(&mut self, position: Position) {
         let (first_offset, time) = (self.next_offset, self.time);
-        let entry = Entry { position, first_offset, time, messages: 0, expiring: false, records: Vec::new() };
+        let (committed, records) = (Index(0), Vec::new());
+        let entry = Entry { position, first_offset, time, messages: 0, expiring: false, committed, records };
         self.push(entry, Bytes::new());
         if let Some(pending) = self.pending.back_mut() {
             pending.body = Body::Missing;

@@ -23,6 +23,9 @@ pub enum MirrorMessage {
         /// The last epoch start in the leader's log that is marked unclean, or 0 if there is none
         /// (§5.2).
         unclean: Position,
+        /// Whether the leader's process has had all committed entries since it started. If not, its disk may have lost
+        /// some (§5.2). `None` from earlier releases.
+        proven: Option<bool>,
         /// Encoded entries, without gaps from `prev.index + 1` on. They are stored byte for byte.
         entries: Vec<Bytes>,
     },
@@ -53,7 +56,7 @@ pub enum MirrorMessage {
         /// (§5.7).
         received: bool,
     },
-    /// From mirror to leader: the mirror does not hold `prev` (§5.2).
+    /// From mirror to leader: the mirror does not hold `prev`, or keeps entries that conflict with the leader's (§5.2).
     Diverged {
         /// The epoch that the mirror knows.
         epoch: Epoch,
@@ -61,6 +64,8 @@ pub enum MirrorMessage {
         last: Position,
         /// The index before the first entry that the mirror's log holds.
         base: Index,
+        /// The last entry that the mirror knows to be committed; 0 from earlier releases.
+        committed: Position,
         /// Whether an unclean election has dropped entries that the mirror has applied, so that it
         /// can only start anew (§5.2).
         left_behind: bool,

@@ -2,15 +2,19 @@
 //! conflict, and reports what it has on disk. It applies only committed entries that it has on
 //! disk.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::Checkpoint;
+use crate::conflict::{Evidence, Resolution};
+use crate::log::position_in;
 use crate::message::{Anew, MirrorMessage};
 use crate::mutation::{self, Mutation};
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
-use crate::step::Action;
+use crate::step::{Action, Conflict};
 use crate::types::{Epoch, Index, Moment, NodeId, Position};
 
 /// What a mirror has agreed on with the leader of the current epoch.
@@ -26,9 +30,11 @@ pub(crate) struct Mirror {
     reported: Option<Index>,
     /// Whether the leader expects an answer even if nothing has changed.
     owed: bool,
-    /// Whether entries applied here are missing from the leader's log, after an unclean election
+    /// Whether entries applied here are missing from the leader's log, so that the copy is set aside and rebuilt
     /// (§5.2).
     left_behind: bool,
+    /// Whether it has refused to truncate entries that may be committed (§5.2).
+    objects: bool,
 }
 
 /// The entries of one `Append`.
@@ -37,6 +43,7 @@ pub(crate) struct Append {
     pub(crate) prev: Position,
     pub(crate) commit: Index,
     pub(crate) unclean: Position,
+    pub(crate) proven: Option<bool>,
     pub(crate) entries: Vec<Bytes>,
 }
 
@@ -56,9 +63,6 @@ fn breaks_copy(state: &ReplicaState, from: Index, unclean: Position) -> bool {
     let whole = state.log.whole();
     from <= whole.at.index && whole.from < unclean.epoch
 }
-
-/// A contradiction, described for the operator (§5.2).
-pub(crate) struct Broken(pub(crate) String);
 
 impl Mirror {
     /// A new epoch begins: nothing is agreed with its leader yet (§5.2 †).
@@ -87,14 +91,19 @@ impl Mirror {
         from: NodeId,
         append: Append,
         out: &mut Vec<Action>,
-    ) -> Result<(), Broken> {
+    ) {
         self.leader = Some(from);
-        let Append { epoch, prev, commit, unclean, entries } = append;
+        let Append { epoch, prev, commit, unclean, proven, entries } = append;
+        let evidence = Evidence { commit, proven };
         if mutation::on(Mutation::TruncateToCommit) && self.matched == Index(0) {
             let from = state.queue_state.applied().index.next();
             if from <= state.log.last().index {
                 state.truncate(now, from, false, out);
             }
+        }
+        // A leader that has lost the mark of an old unclean election writes it again, which excuses nothing.
+        if !self.left_behind && !self.yields(state, unclean, evidence, out) {
+            return self.say_diverged(state, out);
         }
         // §5.2: after an unclean election the leader's log may lack entries that are applied here.
         // The mirror then reports nothing as durable.
@@ -105,7 +114,7 @@ impl Mirror {
             if mutation::on(Mutation::CountOldDurable) {
                 self.settle(state, now, out);
             }
-            return Ok(());
+            return;
         }
         // If both logs have an entry, everything before it is the same (log matching).
         let mut end = prev;
@@ -131,17 +140,12 @@ impl Mirror {
                     end = position;
                     continue;
                 }
-                let applied_by_others = position.index <= applied && position.index < unclean.index;
-                if applied_by_others || breaks_copy(state, position.index, unclean) {
-                    self.left_behind = true;
-                    self.say_diverged(state, out);
-                    return Ok(());
+                if !self.yields(state, position, evidence, out) {
+                    return self.say_diverged(state, out);
                 }
-                if position.index <= applied {
-                    return Err(Broken(format!(
-                        "the leader of epoch {epoch} has another entry at index {}, which is committed here",
-                        position.index
-                    )));
+                if position.index <= applied || breaks_copy(state, position.index, unclean) {
+                    self.left_behind = true;
+                    return self.say_diverged(state, out);
                 }
                 cut = Some(position.index);
             }
@@ -150,7 +154,10 @@ impl Mirror {
         }
         state.store_epoch(now, out);
         if let Some(from) = cut {
-            state.truncate(now, from, from <= unclean.index, out);
+            // The leader has removed this replica before the catalog could elect it.
+            let is_overruled = std::mem::take(&mut self.objects);
+            out.extend(is_overruled.then_some(Action::Conflict(from, Conflict::Overruled)));
+            state.truncate(now, from, from <= unclean.index || is_overruled, out);
         }
         // New entries are acknowledged once they are on disk, anything else immediately.
         if fresh.is_empty() {
@@ -164,7 +171,34 @@ impl Mirror {
             self.say_diverged(state, out);
         }
         self.settle(state, now, out);
-        Ok(())
+    }
+
+    /// Whether this log may give way to a leader's log that has the entry `theirs` (§5.2 †). If not, the mirror asks for
+    /// another leader, or prepares to be rebuilt.
+    fn yields(&mut self, state: &ReplicaState, theirs: Position, leader: Evidence, out: &mut Vec<Action>) -> bool {
+        match state.resolve(theirs, leader) {
+            Resolution::Yield => return true,
+            Resolution::Wait => {}
+            resolution @ (Resolution::Keep | Resolution::KeepCommitted) => {
+                if !std::mem::replace(&mut self.objects, true) && resolution == Resolution::KeepCommitted {
+                    out.push(Action::Conflict(theirs.index, Conflict::Kept));
+                }
+                self.contest(state, out);
+            }
+            Resolution::SetAside => {
+                out.push(Action::Conflict(theirs.index, Conflict::Forked));
+                (self.left_behind, self.objects) = (true, false);
+            }
+        }
+        false
+    }
+
+    /// Asks to be elected, if this replica objects to its leader's log and could lead.
+    pub(crate) fn contest(&self, state: &ReplicaState, out: &mut Vec<Action>) {
+        let Some(assignment) = state.assignment.as_ref().filter(|_| self.objects) else { return };
+        if assignment.may_lead(&state.me.member()) && assignment.is_sound(&state.me) && state.damage().is_none() {
+            out.push(Action::Contest(Arc::clone(assignment)));
+        }
     }
 
     /// Replaces the copy by the leader's checkpoint (§5.3). The replica obeys only if it is outside
@@ -178,11 +212,11 @@ impl Mirror {
         from: NodeId,
         (bytes, anew): (Bytes, Option<Anew>),
         out: &mut Vec<Action>,
-    ) -> Result<(), Broken> {
+    ) {
         self.leader = Some(from);
-        let Ok(checkpoint) = Checkpoint::decode(state.queue, &bytes) else { return Ok(()) };
+        let Ok(checkpoint) = Checkpoint::decode(state.queue, &bytes) else { return };
         if checkpoint.base != checkpoint.queue_state.applied() {
-            return Ok(());
+            return;
         }
         let base = checkpoint.base;
         let careless = mutation::on(Mutation::InstallInSync);
@@ -192,27 +226,33 @@ impl Mirror {
             state.store_epoch(now, out);
             self.matched = self.matched.max(base.index);
             self.owed = true;
-            self.settle(state, now, out);
-            return Ok(());
+            return self.settle(state, now, out);
         }
         // The applied catalog may be outdated and still count this replica. The message is then
         // ignored; the leader sends it again.
         let counted = state.assignment.as_ref().is_none_or(|assignment| assignment.counts(&state.me.member()));
         if counted && !careless {
-            return Ok(());
+            return;
         }
-        if base.index <= state.queue_state.applied().index && anew.is_none() && !careless && !again {
-            return Err(Broken(format!(
-                "the leader's log begins with {base:?}, which is not in what is committed here"
-            )));
+        let mut aside = anew.map(|anew| anew.common.next());
+        let parted = state.log.common_with(&checkpoint.history, base).next();
+        if parted <= base.index && !self.left_behind {
+            // A leader releases only committed entries.
+            let evidence = Evidence { commit: base.index, proven: Some(true) };
+            let conflict = match state.resolve(position_in(&checkpoint.history, parted), evidence) {
+                Resolution::Wait => return,
+                Resolution::Yield => self.objects.then_some(Conflict::Overruled),
+                _ => Some(Conflict::Forked),
+            };
+            out.extend(conflict.map(|conflict| Action::Conflict(parted, conflict)));
+            aside = conflict.map(|_| parted).or(aside);
         }
         state.store_epoch(now, out);
-        state.install(now, (bytes, checkpoint), anew.map(|anew| anew.common.next()), out);
-        self.left_behind = false;
+        state.install(now, (bytes, checkpoint), aside, out);
+        (self.left_behind, self.objects) = (false, false);
         self.matched = base.index;
         self.reported = None;
         self.owed = true;
-        Ok(())
     }
 
     pub(crate) fn on_persisted(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
@@ -225,6 +265,8 @@ impl Mirror {
         // The applied index never runs ahead of the disk, so a checkpoint can be taken at any time.
         let commit = self.told.min(matched).min(state.disk.durable());
         state.apply(commit, None);
+        let applied = state.queue_state.applied();
+        state.is_proven |= applied.epoch == state.known && Index(0) < self.told && self.told <= applied.index;
         state.checkpoint(now, Index(u64::MAX), out);
         state.trim();
         self.report(state, out);
@@ -252,6 +294,7 @@ impl Mirror {
             epoch: state.known,
             last: state.log.last(),
             base: state.log.base().index,
+            committed: state.committed(),
             left_behind: self.left_behind,
             history: state.log.history().to_vec(),
         };

@@ -58,6 +58,7 @@ rules! {
         ReportBeforeTruncated "§1" "a mirror reports before its truncation is on disk",
         TrustCommit "§5.2" "a mirror applies a commit index beyond its matched index",
         TruncateToCommit "§5.2" "a mirror truncates to its commit index on first contact",
+        TrustShortLeader "§5.2" "a mirror truncates entries although the leader may have lost them",
         InstallInSync "§5.3" "an ISR member replaces its data with a checkpoint",
         InstallTwice "§5.3" "a delayed install discards entries that were reported since",
         InstallWithoutSessions "§5.3" "rebuild a mirror without the session table",

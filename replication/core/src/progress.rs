@@ -353,7 +353,8 @@ impl Progress {
         self.told = state.queue_state.applied().index;
         let unclean = state.log.last_unclean();
         let version = self.version(state);
-        let message = MirrorMessage::Append { epoch: state.known, version, prev, commit: self.told, unclean, entries };
+        let (commit, proven) = (self.told, Some(state.is_proven));
+        let message = MirrorMessage::Append { epoch: state.known, version, prev, commit, unclean, proven, entries };
         out.push(Action::Send { to: self.node, message });
     }
 

@@ -363,7 +363,7 @@ mod tests {
     fn entry(index: u64, first_offset: u64, messages: u32, records: Vec<Record>) -> Entry {
         let position = Position { epoch: Epoch(1), index: Index(index) };
         let first_offset = Offset(first_offset);
-        Entry { position, first_offset, time: 1_000 + index, messages, expiring: false, records }
+        Entry { position, first_offset, time: 1_000 + index, messages, expiring: false, committed: Index(0), records }
     }
 
     fn publish(index: u64, first_offset: u64, messages: u32) -> Entry {

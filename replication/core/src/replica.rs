@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::counters::{Counters, EngineCounters};
 use crate::leader::{Leader, Unfit};
 use crate::message::MirrorMessage;
-use crate::mirror::{Append, Broken, Mirror};
+use crate::mirror::{Append, Mirror};
 use crate::mutation::{self, Mutation};
 use crate::recovery::Recovery;
 use crate::replica_state::ReplicaState;
@@ -31,8 +31,6 @@ pub struct Replica {
     resigned: Option<Moment>,
     /// When it last offered its log for an unclean election (§6.3).
     offered: Option<Moment>,
-    /// It found a contradiction (§5.2) and has stopped permanently.
-    stopped: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -46,14 +44,11 @@ impl Replica {
     #[must_use]
     pub fn new(me: Process, recovery: Recovery, settings: Settings) -> Self {
         let state = ReplicaState::new(me, recovery, settings);
-        Self { state, role: Role::Mirror(Mirror::default()), resigned: None, offered: None, stopped: false }
+        Self { state, role: Role::Mirror(Mirror::default()), resigned: None, offered: None }
     }
 
     /// Handles one event and adds the actions that follow to `out`, in order.
     pub fn step(&mut self, clock: Clock, event: Event, out: &mut Vec<Action>) {
-        if self.stopped {
-            return;
-        }
         let now = self.at(clock);
         self.state.vouch_again(now, out);
         match event {
@@ -203,7 +198,8 @@ impl Replica {
             Role::Leader(leader) if leading => leader.on_assigned(&mut self.state, now, out),
             Role::Leader(_) => self.step_down(out),
             // §4.0: a process never leads an epoch again, nor one that is already surpassed.
-            Role::Mirror(_) => {
+            Role::Mirror(mirror) => {
+                mirror.contest(&self.state, out);
                 let again = assignment.epoch <= self.state.led && !mutation::on(Mutation::LeadAgain);
                 if leading && !again && assignment.isr.contains(&me.member()) {
                     self.state.led = assignment.epoch;
@@ -220,15 +216,15 @@ impl Replica {
 
     fn on_message(&mut self, now: Moment, from: Process, message: MirrorMessage, out: &mut Vec<Action>) {
         match message {
-            MirrorMessage::Append { epoch, version, prev, commit, unclean, entries } => {
-                let append = Append { epoch, prev, commit, unclean, entries };
+            MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries } => {
+                let append = Append { epoch, prev, commit, unclean, proven, entries };
                 self.obey(now, from, (epoch, version), out, |mirror, state, out| {
-                    mirror.on_append(state, now, from.node, append, out)
+                    mirror.on_append(state, now, from.node, append, out);
                 });
             }
             MirrorMessage::Install { epoch, version, checkpoint, anew } => {
                 self.obey(now, from, (epoch, version), out, |mirror, state, out| {
-                    mirror.on_install(state, now, from.node, (checkpoint, anew), out)
+                    mirror.on_install(state, now, from.node, (checkpoint, anew), out);
                 });
             }
             MirrorMessage::Durable { epoch, version, index, received } => {
@@ -240,8 +236,11 @@ impl Replica {
                     leader.on_durable(&mut self.state, now, from, (epoch, version, index), out);
                 }
             }
-            MirrorMessage::Diverged { epoch, last, left_behind, history, .. } => {
+            MirrorMessage::Diverged { epoch, last, committed, left_behind, history, .. } => {
                 self.learn(epoch, out);
+                if self.is_leading() && epoch == self.state.known && self.state.lacks(committed) {
+                    self.on_missing(now, self.state.log.common_with(&history, last).next(), out);
+                }
                 if let Role::Leader(leader) = &mut self.role {
                     leader.on_diverged(&self.state, now, from, epoch, (last, left_behind, &history), out);
                 }
@@ -259,7 +258,7 @@ impl Replica {
         from: Process,
         (epoch, version): (Epoch, Version),
         out: &mut Vec<Action>,
-        take: impl FnOnce(&mut Mirror, &mut ReplicaState, &mut Vec<Action>) -> Result<(), Broken>,
+        take: impl FnOnce(&mut Mirror, &mut ReplicaState, &mut Vec<Action>),
     ) {
         if epoch < self.state.known {
             if !mutation::on(Mutation::AcceptOlderEpoch) {
@@ -286,11 +285,16 @@ impl Replica {
             self.state.follow_durability(now, out);
         }
         self.state.told = self.state.told.max(version);
-        if let Err(Broken(what)) = take(mirror, &mut self.state, out) {
-            self.stopped = true;
-            let queue = self.state.queue;
-            let text = format!("queue {queue}: a promise is broken at {now:?}: {what}");
-            out.push(Action::Broken(text));
+        take(mirror, &mut self.state, out);
+    }
+
+    /// §5.2 †: a mirror has committed entries from this index on, and this leader lacks them. Its copy is lost, unless
+    /// it has committed other entries in their place.
+    fn on_missing(&mut self, now: Moment, from: Index, out: &mut Vec<Action>) {
+        if self.state.committed().index < from {
+            self.state.damaged.lose(from);
+            self.resign(now, out);
+            self.state.tell_damage(now, out);
         }
     }
 

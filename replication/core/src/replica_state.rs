@@ -43,6 +43,9 @@ pub(crate) struct ReplicaState {
     pub(crate) assignment: Option<Arc<Assignment>>,
     /// The highest version that a leader has told this copy (§6.6).
     pub(crate) told: Version,
+    /// Whether this process has had all committed entries at some time. Until then, only its disk vouches for the log
+    /// (§5.2).
+    pub(crate) is_proven: bool,
     pub(crate) log: Log,
     pub(crate) queue_state: QueueState,
     pub(crate) disk: Disk,
@@ -70,6 +73,7 @@ impl ReplicaState {
             led: Epoch(0),
             assignment: None,
             told: Version(0),
+            is_proven: false,
             log: recovery.log,
             queue_state: recovery.queue_state,
             disk: Disk::default(),

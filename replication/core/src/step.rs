@@ -242,9 +242,23 @@ pub enum Action {
     /// Ask for another leader, because the disk stalls or has damaged an entry (§4.6, §5.4). This
     /// process no longer leads. Repeated until a higher epoch is known.
     Resign,
-    /// The replica has found that a promise is broken, and has stopped (§5.2). The operator must
-    /// learn of this.
-    Broken(String),
+    /// Ask the catalog to elect this replica instead of the leader in this assignment, whose disk may have lost entries
+    /// that are here (§5.2). Repeated while the conflict lasts.
+    Contest(Arc<Assignment>),
+    /// The leader lacks this replica's entries from this index on, and no unclean election explains it (§5.2). The
+    /// operator must learn of this.
+    Conflict(Index, Conflict),
+}
+
+/// How a conflict that the protocol does not explain has ended (§5.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Conflict {
+    /// The entries are committed, so the leader's disk has lost data. This replica keeps them.
+    Kept,
+    /// The entries may be committed, but the leader has continued without this replica. They are set aside.
+    Overruled,
+    /// The entries are committed, and so are the leader's. They are set aside.
+    Forked,
 }
 
 /// The effects of a committed entry, for deliveries and confirms.

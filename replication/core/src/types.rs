@@ -292,13 +292,19 @@ impl Assignment {
     /// replaced (§5.3).
     #[must_use]
     pub fn counts(&self, member: &Member) -> bool {
-        self.isr.contains(member) || self.eligible.contains(member) || self.trailing.contains(member)
+        self.may_lead(member) || self.trailing.contains(member)
+    }
+
+    /// Whether this disk has every committed entry by the protocol's rules, so that it can be elected (§6.2).
+    #[must_use]
+    pub fn may_lead(&self, member: &Member) -> bool {
+        self.isr.contains(member) || self.eligible.contains(member)
     }
 
     /// Whether this disk should have a copy. If not, it drops the one that it has (§6.6).
     #[must_use]
     pub fn keeps(&self, member: Member) -> bool {
-        self.replicas.contains(&member.node) || self.isr.contains(&member) || self.eligible.contains(&member)
+        self.replicas.contains(&member.node) || self.may_lead(&member)
     }
 
     /// Whether this process can read all of its copy, as far as the catalog knows (§5.4). Otherwise

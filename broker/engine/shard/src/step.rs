@@ -147,6 +147,8 @@ pub enum CatalogRequest {
     },
     /// Asks for another election, as this process will not lead (§4.6).
     Resign(Arc<Assignment>),
+    /// Asks for the election of this node, because the leader's disk may have lost entries that are here (§5.2).
+    Contest(Arc<Assignment>),
     /// Reports that part of the copy here cannot be read, so that this node is not elected; `None`
     /// once it is readable again (§5.4).
     Damaged(Option<Damage>),

@@ -8,7 +8,7 @@ use crate::link::{self as wire, queue_message::Kind};
 
 pub(super) fn encode_mirror(message: MirrorMessage) -> (Epoch, Kind) {
     match message {
-        MirrorMessage::Append { epoch, version, prev, commit, unclean, entries } => {
+        MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries } => {
             let append = wire::Append {
                 version: version.0,
                 prev_epoch: prev.epoch.0,
@@ -17,6 +17,7 @@ pub(super) fn encode_mirror(message: MirrorMessage) -> (Epoch, Kind) {
                 entries,
                 unclean_epoch: unclean.epoch.0,
                 unclean_index: unclean.index.0,
+                proven,
             };
             (epoch, Kind::Append(append))
         }
@@ -31,11 +32,13 @@ pub(super) fn encode_mirror(message: MirrorMessage) -> (Epoch, Kind) {
         MirrorMessage::Durable { epoch, version, index, received } => {
             (epoch, Kind::Durable(wire::Durable { version: version.0, index: index.0, received }))
         }
-        MirrorMessage::Diverged { epoch, last, base, left_behind, history } => {
+        MirrorMessage::Diverged { epoch, last, base, committed, left_behind, history } => {
             let diverged = wire::Diverged {
                 last_epoch: last.epoch.0,
                 last_index: last.index.0,
                 base: base.0,
+                committed_epoch: committed.epoch.0,
+                committed_index: committed.index.0,
                 left_behind,
                 history: history.iter().flat_map(|position| [position.epoch.0, position.index.0]).collect(),
             };
@@ -58,6 +61,7 @@ pub(super) fn decode_mirror(epoch: Epoch, kind: Kind) -> Result<MirrorMessage, M
             prev: position(append.prev_epoch, append.prev_index),
             commit: Index(append.commit),
             unclean: position(append.unclean_epoch, append.unclean_index),
+            proven: append.proven,
             entries: append.entries,
         },
         Kind::Install(install) => MirrorMessage::Install {
@@ -80,6 +84,7 @@ pub(super) fn decode_mirror(epoch: Epoch, kind: Kind) -> Result<MirrorMessage, M
                 epoch,
                 last: position(diverged.last_epoch, diverged.last_index),
                 base: Index(diverged.base),
+                committed: position(diverged.committed_epoch, diverged.committed_index),
                 left_behind: diverged.left_behind,
                 history: pairs.iter().map(|[epoch, index]| position(*epoch, *index)).collect(),
             }

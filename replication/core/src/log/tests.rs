@@ -19,6 +19,7 @@ fn log(positions: &[Position]) -> Log {
             time: 0,
             messages: 10,
             expiring: false,
+            committed: Index(0),
             records: Vec::new(),
         };
         log.push(entry, Bytes::from_static(b"entry"));
@@ -59,6 +60,7 @@ fn logs_that_lack_each_others_unclean_starts_never_come_to_the_same_offsets() {
             time: 0,
             messages: 10,
             expiring: false,
+            committed: Index(0),
             records: vec![Record::EpochStart { leader, unclean: true }],
         };
         let offsets = entry.offsets();
@@ -119,6 +121,7 @@ fn parts_know_bytes_and_times_also_after_a_checkpoint_and_a_truncation() {
         time: 1_000 * (index / 2),
         messages: 10,
         expiring: false,
+        committed: Index(0),
         records: Vec::new(),
     };
     let mut log = Log::default();

@@ -11,7 +11,7 @@ use crate::sim::catalog::Catalog;
 use crate::sim::disk::Disk;
 use crate::sim::oracle::Allowed;
 use crate::sim::publisher::body;
-use crate::step::{Action, Event, Proposal};
+use crate::step::{Action, Conflict, Event, Proposal};
 use crate::types::{Boot, Clock, Epoch, Incarnation, LogEnd, NodeId, Offset, Process, Session};
 use warren_message::Message;
 
@@ -321,7 +321,9 @@ impl State {
                         }
                     }
                 }
-                Action::Broken(text) => self.violate(Promise::Broken, text),
+                Action::Conflict(from, conflict @ (Conflict::Kept | Conflict::Forked)) => {
+                    self.violate(Promise::Broken, format!("the leader lacks the committed entry {from}: {conflict:?}"));
+                }
                 _ => {}
             }
         }

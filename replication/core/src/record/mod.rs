@@ -10,7 +10,7 @@
 //! 29 number of offsets              u32
 //! 33 length of the records          u32
 //! 37 time                           u64, milliseconds since 1970
-//! 45 marks                          u8
+//! 45 marks                          u8: bit 0 special messages, bits 1 to 7 distance of the commit index
 //! 46 records                        without any message in them
 //!    if compacted: which messages are left
 //!    the messages                   see `layout`
@@ -44,6 +44,9 @@ const FIXED: usize = 46;
 const LENGTH: Range<usize> = 33..37;
 /// The mark for entries in which any message is special ([`warren_message::EncodedEnvelope::is_special`]).
 const EXPIRING: u8 = 1;
+/// The other bits of the marks hold the distance from the entry back to [`Entry::committed`], or 0 if that is unknown or
+/// too far. Earlier releases write 0 and ignore these bits.
+const DISTANCE_SHIFT: u32 = 1;
 
 /// Why bytes are not an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +85,9 @@ pub struct Entry {
     pub messages: u32,
     /// Whether any of them is special ([`warren_message::EncodedEnvelope::is_special`]).
     pub expiring: bool,
+    /// The leader's commit index when it appended the entry; 0 if unknown. A restarted replica learns from it which
+    /// entries it must keep (§5.2).
+    pub committed: Index,
     /// The records, in order.
     pub records: Vec<Record>,
 }
@@ -114,6 +120,7 @@ impl Entry {
             time: head.time,
             messages: head.messages,
             expiring: head.expiring,
+            committed: head.committed,
             records,
         })
     }
@@ -151,13 +158,13 @@ impl Entry {
         records: &[Record],
         messages: &[Message],
     ) -> Bytes {
-        Self::encode_with_blocks(layout, (position, first_offset, time), records, &[], messages)
+        Self::encode_with_blocks(layout, (position, first_offset, time, Index(0)), records, &[], messages)
     }
 
-    /// The same, with blocks before the messages. These require [`Layout::Block`].
+    /// The same, with the commit index, and with blocks before the messages. These require [`Layout::Block`].
     pub(crate) fn encode_with_blocks(
         layout: Layout,
-        (position, first_offset, time): (Position, Offset, u64),
+        (position, first_offset, time, committed): (Position, Offset, u64, Index),
         records: &[Record],
         blocks: &[Block],
         messages: &[Message],
@@ -173,7 +180,9 @@ impl Entry {
         out.put_u32_le(blocks.iter().map(Block::messages).chain(messages.iter().map(Message::span)).sum::<u64>() as u32);
         out.put_u32_le(0);
         out.put_u64_le(time);
-        out.put_u8(if has_special(blocks, messages) { EXPIRING } else { 0 });
+        let distance = position.index.0.saturating_sub(committed.0).saturating_mul(1 << DISTANCE_SHIFT);
+        let distance = u8::try_from(distance).ok().filter(|_| committed > Index(0)).unwrap_or(0);
+        out.put_u8(distance | if has_special(blocks, messages) { EXPIRING } else { 0 });
         for record in records {
             record.encode(&mut out);
         }
@@ -284,6 +293,7 @@ struct Head {
     messages: u32,
     time: u64,
     expiring: bool,
+    committed: Index,
     /// The messages that a compacted entry has left: the first message and the length of each run.
     left: Option<Vec<(u32, u32)>>,
     /// The positions where the records end and where the messages begin.
@@ -302,7 +312,12 @@ impl Head {
         let messages = reader.u32()?;
         let records = FIXED.saturating_add(reader.u32()? as usize);
         let time = reader.u64()?;
-        let expiring = reader.u8()? & EXPIRING != 0;
+        let marks = reader.u8()?;
+        let expiring = marks & EXPIRING != 0;
+        let committed = match marks >> DISTANCE_SHIFT {
+            0 => Index(0),
+            distance => Index(position.index.0.saturating_sub(distance.into())),
+        };
         let (mut left, mut payload) = (None, records);
         if is_compacted {
             let runs;
@@ -312,7 +327,7 @@ impl Head {
         if payload > entry.len() {
             return Err(RecordError::Malformed("cut short"));
         }
-        Ok(Self { layout, position, first_offset, messages, time, expiring, left, records, payload })
+        Ok(Self { layout, position, first_offset, messages, time, expiring, committed, left, records, payload })
     }
 
     /// An upper bound for the number of stored messages, each of which takes at least two bytes.

@@ -104,7 +104,7 @@ impl Replica {
     /// Whether [`Event::Idle`](crate::step::Event::Idle) would release the log.
     #[must_use]
     pub fn has_settled_log(&self) -> bool {
-        !self.stopped && self.is_quiet() && self.state.has_settled_log()
+        self.is_quiet() && self.state.has_settled_log()
     }
 
     /// Whether something is proposed or appended, and not applied yet.
@@ -225,7 +225,7 @@ impl Replica {
     /// with this ordinal can be read back.
     #[must_use]
     pub fn may_rewrite(&self, after: u64) -> bool {
-        let is_intact = !self.stopped && self.state.log.is_whole() && self.state.damage().is_none();
+        let is_intact = self.state.log.is_whole() && self.state.damage().is_none();
         is_intact && !self.state.compaction.is_busy() && self.state.disk.has(after)
     }
 

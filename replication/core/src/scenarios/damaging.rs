@@ -160,6 +160,7 @@ pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
         prev: at(1, 1),
         commit: Index(1),
         unclean: Position::default(),
+        proven: Some(true),
         entries: vec![two.clone()],
     };
     assert_eq!(mirror.hear(process(B), late(2)), []);

@@ -321,6 +321,7 @@ fn a_mirror_that_catches_up_leaves_the_queue_its_speed_and_gains_on_it() {
         epoch: Epoch(1),
         last: at(0, 0),
         base: Index(0),
+        committed: at(0, 0),
         left_behind: false,
         history: Vec::new(),
     };

@@ -67,17 +67,19 @@ fn a_late_append_cuts_nothing_off() {
     assert_eq!(mirror.replica.last(), at(1, 2));
 }
 
-/// §5.2: applied entries are never undone. If the leader has other entries there, a promise is
-/// broken, and the copy is left alone.
+/// §5.2: applied entries are never undone. If the leader has committed other entries there, the operator is
+/// notified, and the copy is left alone until it is set aside.
 #[test]
-fn a_conflict_with_what_is_committed_stops_the_replica() {
+fn a_conflict_with_committed_entries_is_reported() {
     let mut mirror = Bench::empty();
     mirror.append(1, at(0, 0), 1, vec![entry(1, 1, 0, &[1])]);
     mirror.persist();
     mirror.append(1, at(1, 1), 1, Vec::new());
+    mirror.step(assigned(2, 2, process(B), &[B], 1));
     let actions = mirror.append(2, at(0, 0), 1, vec![entry(2, 1, 0, &[9])]);
-    assert!(matches!(actions[..], [Action::Broken(_)]));
-    assert_eq!(mirror.append(2, at(1, 1), 1, Vec::new()), []);
+    assert!(matches!(actions[..], [Action::Conflict(Index(1), Conflict::Forked), Action::Send { .. }]));
+    assert!(diverged(&mirror.append(2, at(1, 1), 1, Vec::new())));
+    assert_eq!(mirror.replica.last(), at(1, 1));
 }
 
 /// §5.4: an entry that fails its checksum is not stored but asked for again.
@@ -110,6 +112,7 @@ pub(super) fn install() -> MirrorMessage {
         epoch: Epoch(1),
         last: at(0, 0),
         base: Index(0),
+        committed: at(0, 0),
         left_behind: false,
         history: Vec::new(),
     };
@@ -165,6 +168,7 @@ fn a_copy_whose_end_is_left_behind_starts_anew() {
         prev: at(1, whole - 1),
         commit: Index(0),
         unclean: at(2, whole),
+        proven: Some(true),
         entries: vec![entry(2, whole, 1 << 32, &[9])],
     };
     let actions = mirror.hear(process(C), after_takeover);

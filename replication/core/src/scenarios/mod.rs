@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod compacting;
+mod conflicts;
 pub(crate) mod damaging;
 pub(crate) mod leading;
 pub(crate) mod mirroring;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use crate::message::{Anew, MirrorMessage, SettleReason};
 use crate::record::{self, Entry, Layout, Record, push_run};
 use crate::replica::MirrorState;
-use crate::step::{Action, Committed, Event, Proposal, Terms, Write};
+use crate::step::{Action, Committed, Conflict, Event, Proposal, Terms, Write};
 use crate::types::{
     Assignment, Boot, Clock, Confirm, Epoch, Incarnation, Index, Moment, NodeId, Offset, Position, Process, QueueId,
     Session, SessionKind, Version,
@@ -156,8 +157,15 @@ impl Bench {
 
     fn append(&mut self, epoch: u64, prev: Position, commit: u64, entries: Vec<Bytes>) -> Vec<Action> {
         let unclean = Position::default();
-        let message =
-            MirrorMessage::Append { epoch: Epoch(epoch), version: TOLD, prev, commit: Index(commit), unclean, entries };
+        let message = MirrorMessage::Append {
+            epoch: Epoch(epoch),
+            version: TOLD,
+            prev,
+            commit: Index(commit),
+            unclean,
+            proven: Some(true),
+            entries,
+        };
         self.hear(process(B), message)
     }
 
@@ -204,6 +212,7 @@ fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
             prev: at(number(c), number(b)),
             commit: Index(number(c)),
             unclean: at(a, number(b)),
+            proven: [None, Some(false), Some(true)][c as usize % 3],
             entries: vec![entry(a, b + 1, number(c), &[1 + c]), Bytes::from_static(b"no entry")],
         },
         1 => MirrorMessage::Durable { epoch, version: Version(number(c)), index, received: c > 9 },
@@ -211,6 +220,7 @@ fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
             epoch,
             last: at(b, number(c)),
             base: index,
+            committed: at(c, number(a)),
             left_behind: a > c,
             history: vec![at(b, c), at(c, b)],
         },

@@ -26,7 +26,14 @@ fn leader(settings: Settings) -> Bench {
 /// The mirror reports where its log ends. It shares no later entry with the leader.
 fn ends_at(bench: &mut Bench, node: u64, last: Position) -> Vec<Action> {
     let history = if last.index == Index(0) { Vec::new() } else { vec![last] };
-    let message = MirrorMessage::Diverged { epoch: Epoch(1), last, base: Index(0), left_behind: false, history };
+    let message = MirrorMessage::Diverged {
+        epoch: Epoch(1),
+        last,
+        base: Index(0),
+        committed: at(0, 0),
+        left_behind: false,
+        history,
+    };
     bench.hear(process(node), message)
 }
 
@@ -120,6 +127,7 @@ fn a_new_leader_does_not_take_what_it_has_not_committed_for_nothing() {
         epoch: Epoch(2),
         last: at(0, 0),
         base: Index(0),
+        committed: at(0, 0),
         left_behind: false,
         history: Vec::new(),
     };
@@ -151,6 +159,7 @@ fn a_mirror_that_can_go_on_from_what_it_has_does() {
         epoch: Epoch(1),
         last: at(1, 2),
         base: Index(0),
+        committed: at(0, 0),
         left_behind: false,
         history: vec![at(1, 2)],
     };

@@ -109,6 +109,17 @@ impl Disk {
         self.flipped.insert(index)
     }
 
+    /// Drops the last entries. If the checkpoint covers any of them, nothing but the epoch is left.
+    pub(super) fn shorten(&mut self, entries: u64) {
+        self.power_loss(0);
+        let from = self.entries.keys().next_back().map_or(0, |last| (last + 1).saturating_sub(entries));
+        if Recovery::new(QUEUE, self.epoch, self.checkpoint.clone()).is_ok_and(|known| known.first().0 <= from) {
+            self.entries.split_off(&from);
+        } else {
+            *self = Self { epoch: self.epoch, ..Self::default() };
+        }
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.unsynced.is_empty()
     }

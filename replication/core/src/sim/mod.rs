@@ -39,7 +39,7 @@ fn promises_hold_whatever_happens() {
             ("compacted entries sent", sum.fed_compacted),
         ],
     );
-    assert_eq!((sum.unclean, sum.aside), (0, 0));
+    assert!(sum.unclean == 0 && sum.aside <= sum.overruled && sum.overruled <= seeds / 10, "{sum:?}");
     assert!(seeds < 1_000 || (sum.flipped > seeds / 20 && sum.put_back > seeds / 50), "disks hardly rot: {sum:?}");
 }
 
@@ -79,6 +79,14 @@ fn a_memory_plan_loses_nothing_while_one_process_lives() {
     assert!(seeds == 0 || (sum.unclean > seeds / 10 && sum.lost > 0), "hardly anything was lost: {sum:?}");
 }
 
+/// §5.2: a leader whose disk has lost committed entries is replaced, and no mirror discards them.
+#[test]
+fn a_shortened_log_never_wins() {
+    let (seeds, sum) = simulate(Rules::LostTail, LOSSY_SEEDS);
+    assert_eq!((sum.unclean, sum.overruled), (0, 0));
+    assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 20), "hardly any conflicts: {sum:?}");
+}
+
 fn simulate(rules: Rules, seeds: u64) -> (u64, Tally) {
     let mut sum = Tally::default();
     if let Some(seed) = number("WARREN_SEED") {
@@ -108,6 +116,9 @@ fn simulate(rules: Rules, seeds: u64) -> (u64, Tally) {
         sum.fed_compacted += tally.fed_compacted;
         sum.flipped += tally.flipped;
         sum.put_back += tally.put_back;
+        sum.contests += tally.contests;
+        sum.kept += tally.kept;
+        sum.overruled += tally.overruled;
     }
     println!("{rules:?}, {seeds} seeds: {sum:?}");
     (seeds, sum)
@@ -137,6 +148,7 @@ pub(crate) fn caught(mutation: Mutation, seeds: u64) -> Option<(u64, String)> {
     let rules = match mutation {
         Mutation::IgnoreLag | Mutation::NoGap | Mutation::UnmarkedStart => Rules::Async,
         Mutation::KeepUnsynced | Mutation::CountReceived => Rules::Memory,
+        Mutation::TrustShortLeader => Rules::LostTail,
         _ => Rules::Sync,
     };
     // An overflow check may panic before the oracle finds the violation.

@@ -253,6 +253,11 @@ impl Oracle {
         Ok(())
     }
 
+    /// Whether all committed entries are on this disk.
+    pub(crate) fn is_on(&self, disk: &Disk) -> bool {
+        disk.holds(super::QUEUE, &self.log)
+    }
+
     /// The entry just committed is on the disks of all in-sync members.
     pub(crate) fn on_synced(&mut self, epoch: Epoch, index: Index) {
         if self.forks.iter().all(|fork| fork.epoch <= epoch) {

@@ -102,6 +102,10 @@ enum What {
     Elect {
         unwilling: Option<NodeId>,
     },
+    Contest {
+        by: Process,
+        from: Arc<Assignment>,
+    },
     /// An operator allows all new copies.
     Synchronize,
     Publish(usize),
@@ -140,6 +144,10 @@ pub(super) struct Tally {
     /// The bits that flipped on disks, and the entries that other replicas gave back.
     pub(super) flipped: u64,
     pub(super) put_back: u64,
+    /// The contests that were won, and the conflicts by their outcome (§5.2).
+    pub(super) contests: u64,
+    pub(super) kept: u64,
+    pub(super) overruled: u64,
 }
 
 /// What may go wrong under the queue's plan.
@@ -154,6 +162,8 @@ pub(super) enum Rules {
     /// A confirm means that all in-sync members have received the message. In some runs the plan
     /// changes between memory and disk.
     Memory,
+    /// A confirm needs every replica, and one disk at a time silently loses the end of its log, or all of it.
+    LostTail,
 }
 
 pub(super) struct World {
@@ -181,6 +191,9 @@ pub(super) struct World {
     echo: (u64, u64),
     /// Whether bits flip on disks.
     rots: bool,
+    /// Whether disks lose synced entries, and the node whose disk has lost some and not received them again.
+    loses_tails: bool,
+    shortened: Option<usize>,
     /// Whether the plan asks for memory at first, and whether it changes between memory and disk.
     memory: bool,
     wavers: bool,
@@ -202,6 +215,7 @@ impl World {
             // This depends on the seed alone, so the random history of the seed does not change.
             Rules::Sync if seed % 4 == 1 => Catalog::new(count, min_in_sync).manual(),
             Rules::Sync => Catalog::new(count, min_in_sync),
+            Rules::LostTail => Catalog::new(count, count as u32),
             Rules::LastResort => Catalog::new(count, min_in_sync).losing(None, true),
             Rules::Memory => Catalog::new(count, min_in_sync).received(),
             Rules::Async => {
@@ -244,6 +258,8 @@ impl World {
             // unclean election may leave a single complete copy, and damage to that could not be
             // repaired.
             rots: rules == Rules::Sync && seed % 10 == 4,
+            loses_tails: rules == Rules::LostTail,
+            shortened: None,
             memory: rules == Rules::Memory,
             wavers: rules == Rules::Memory && seed % 2 == 1,
             echo: if restless { (rng.between(50, 400), rng.between(600, 3_000)) } else { (20, 600) },
@@ -368,6 +384,15 @@ impl World {
                 Ok(())
             }
             What::Elect { unwilling } => self.elect(unwilling),
+            What::Contest { by, from } => {
+                let now = self.catalog.now();
+                if (now.epoch, now.version) == (from.epoch, from.version) {
+                    self.catalog.elect(&[by].into(), &BTreeSet::new(), None);
+                    self.tally.contests += 1;
+                    self.log(|| format!("contested {:?}", self.catalog.now()));
+                }
+                Ok(())
+            }
             What::Publish(publisher) => self.publish(publisher),
             What::Send { to, epoch, proposal } => self.receive(to, epoch, proposal),
             What::Answer { epoch, session, confirmed, again } => self.answer(epoch, session, &confirmed, again),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use warren_queue_messages::{QueueMessage, ToEntry};
-use warren_replication::step::Action;
-use warren_replication::types::{Damage, Process};
+use warren_replication::step::{Action, Conflict};
+use warren_replication::types::{Damage, Index, Process};
 
 use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
@@ -107,7 +107,8 @@ impl LocalQueue {
                     turn.effects.requests.push((self.queue, CatalogRequest::Resign(Arc::clone(assignment))));
                 }
             }
-            Action::Broken(what) => turn.effects.alarms.push((self.queue, what)),
+            Action::Contest(from) => turn.effects.requests.push((self.queue, CatalogRequest::Contest(from))),
+            Action::Conflict(from, conflict) => turn.effects.alarms.push((self.queue, describe(from, conflict))),
         }
     }
 
@@ -159,5 +160,17 @@ impl LocalQueue {
         if !moving.is_empty() {
             turn.effects.transfers.push((self.queue, Transfers::Move(epoch, moving)));
         }
+    }
+}
+
+/// The operator's report of a conflict that begins at this entry (§5.2).
+fn describe(from: Index, conflict: Conflict) -> String {
+    let aside = "this node has set them aside for `warren salvage`";
+    match conflict {
+        Conflict::Kept => {
+            format!("the leader's disk has lost the committed entries from {from} on; this node kept them")
+        }
+        Conflict::Overruled => format!("the leader has replaced possibly committed entries from {from} on; {aside}"),
+        Conflict::Forked => format!("the leader has replaced committed entries from {from} on; {aside}"),
     }
 }

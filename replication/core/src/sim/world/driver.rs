@@ -7,7 +7,7 @@ use super::{MILLI, Node, REPORTS, Verdict, What, World};
 use crate::message::MirrorMessage;
 use crate::record;
 use crate::replica::Replica;
-use crate::step::{Action, Event, Write};
+use crate::step::{Action, Conflict, Event, Write};
 use crate::types::{Clock, Durability, Epoch, Moment, NodeId, Process};
 
 impl World {
@@ -110,7 +110,10 @@ impl World {
                             self.tally.unclean += 1;
                             self.tally.lost += self.oracle.on_unclean(elected, replica, allowed)?;
                         }
-                        self.oracle.on_leading(process, replica)?;
+                        // A leader with a shortened log may be elected, but must not commit anything.
+                        if self.shortened != Some(node) {
+                            self.oracle.on_leading(process, replica)?;
+                        }
                     }
                 }
                 Action::Stepped => {}
@@ -139,7 +142,14 @@ impl World {
                         self.later(1, 50, What::Elect { unwilling: Some(process.node) });
                     }
                 }
-                Action::Broken(text) => return Err(text),
+                Action::Contest(from) => {
+                    if !self.nodes[node].cut_from_catalog && !self.lost() {
+                        self.later(1, 30, What::Contest { by: process, from });
+                    }
+                }
+                Action::Conflict(_, Conflict::Overruled) => self.tally.overruled += 1,
+                Action::Conflict(_, Conflict::Kept) if self.loses_tails => self.tally.kept += 1,
+                Action::Conflict(from, conflict) => return Err(format!("{node}: {conflict:?} from entry {from} on")),
             }
         }
         self.check(node)

@@ -89,7 +89,9 @@ impl World {
             self.tally.flipped += 1;
             self.log(|| format!("a bit flips on the disk of {node}"));
         }
-        if whole && !self.wavers && self.rng.permille(100) {
+        if self.loses_tails {
+            self.shorten(node);
+        } else if whole && !self.wavers && self.rng.permille(100) {
             // A proposal of this process that is still in flight could make it the only member.
             let process = self.nodes[node].process;
             self.agenda.retain(|_, what| !matches!(what, What::ProposeIsr { by, .. } if *by == process));
@@ -101,6 +103,17 @@ impl World {
         if self.rng.permille(700) {
             self.tell_links(node, Event::LinkDown(NodeId(node as u64)));
         }
+    }
+
+    /// Removes synced entries from a node's disk without a trace, as a damaged write-ahead log or a bug does.
+    fn shorten(&mut self, node: usize) {
+        let is_refilled = |other: &usize| self.oracle.is_on(&self.nodes[*other].disk);
+        if self.shortened.filter(|other| !is_refilled(other)).is_some() || self.rng.permille(400) {
+            return;
+        }
+        self.shortened = Some(node);
+        self.nodes[node].disk.shorten(self.rng.pick(&[1, 2, 5, u64::MAX]).copied().unwrap_or(1));
+        self.log(|| format!("the disk of {node} loses entries"));
     }
 
     fn tell_links(&mut self, node: usize, event: Event) {
@@ -144,7 +157,7 @@ impl World {
     /// Flips a bit in one of the entries on their way.
     pub(super) fn damage(&mut self, message: MirrorMessage) -> MirrorMessage {
         match message {
-            MirrorMessage::Append { epoch, version, prev, commit, unclean, mut entries } => {
+            MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, mut entries } => {
                 let nth = self.rng.below(entries.len() as u64) as usize;
                 if let Some(entry) = entries.get_mut(nth) {
                     let mut bytes = entry.to_vec();
@@ -152,7 +165,7 @@ impl World {
                     bytes[middle] ^= 4;
                     *entry = Bytes::from(bytes);
                 }
-                MirrorMessage::Append { epoch, version, prev, commit, unclean, entries }
+                MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries }
             }
             other => other,
         }
