@@ -2,21 +2,27 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
-use warren_store::{LogStore, Options, open};
+use warren_store::{Database, LogStore, Options, open};
 use warren_tests::processes::{Cluster, Node, eventually};
 
 use crate::restarting::{fill, the_queue};
 
+/// Opens the store of a node that is down.
+pub(crate) fn open_store(cluster: &Cluster, node: Node) -> Arc<Database> {
+    let options = Options::new(format!("node-{}", node.0));
+    eventually("the data directory of a node that is down", || {
+        open(cluster.node_path(node).join("data"), &options).map_err(|error| error.to_string())
+    })
+}
+
 /// Flips a bit in an entry of a queue's log, on a node that is down. Returns the entry as it was.
 fn flip(cluster: &Cluster, node: Node, queue: &serde_json::Value, index: u64) -> bytes::Bytes {
     let (queue, index) = (QueueId(queue["id"].as_u64().unwrap()), Index(index));
-    let options = Options::new(format!("node-{}", node.0));
-    let store = eventually("the data folder of a node that is down", || {
-        open(cluster.node_path(node).join("data"), &options).map_err(|error| error.to_string())
-    });
+    let store = open_store(cluster, node);
     let whole = store.read(queue, index, 1).unwrap().remove(0);
     let mut flipped = whole.to_vec();
     *flipped.last_mut().unwrap() ^= 1;

@@ -18,6 +18,8 @@ pub struct BalancingConfig {
     pub rebuild_after: Period,
     /// Bytes per second that this node sends to new replicas, unless a command sets a limit; 0 = unlimited.
     pub bandwidth: Size,
+    /// How long a replica that has moved off this node stays on its disk; 0 = not at all.
+    pub retain_moved: Period,
 }
 
 impl Default for BalancingConfig {
@@ -28,6 +30,7 @@ impl Default for BalancingConfig {
             threshold: 20,
             rebuild_after: Period::secs(30 * 60),
             bandwidth: Size::bytes(0),
+            retain_moved: Period::secs(60 * 60),
         }
     }
 }

@@ -17,6 +17,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
 use warren_broker::sites;
 use warren_catalog::{Change, State, standby};
+use warren_http_client::model::Resources;
 use warren_membership::{Membership, Observer};
 use warren_peer::direct::DirectMessage;
 use warren_peer::subscribers::Notice;
@@ -161,11 +162,20 @@ impl Observer for CatalogEvents {
     }
 }
 
-/// Keeps the shards informed of this node's lease and of the live processes, until membership
-/// ends.
-pub(super) fn follow(membership: &Membership, shards: &Shards) {
+/// Keeps the shards informed of this node's lease, the live processes and the free disk space, until their sources end.
+pub(super) fn follow(membership: &Membership, mut resources: watch::Receiver<Resources>, shards: &Shards) {
     forward(membership.lease(), shards.clone(), |until| Input::Lease(*until));
     forward(membership.live(), shards.clone(), |live| Input::Live(live.clone()));
+    let shards = shards.clone();
+    tokio::spawn(async move {
+        // Retained replicas give way well before the alarm blocks publishers.
+        let is_low = |resources: &Resources| resources.disk_free / 2 < resources.disk_free_limit;
+        let mut was_low = false;
+        while resources.wait_for(|resources| is_low(resources) != was_low).await.is_ok() {
+            was_low = !was_low;
+            shards.catalog(Input::DiskLow(was_low));
+        }
+    });
 }
 
 fn forward<T: Send + Sync + 'static>(

@@ -281,7 +281,7 @@ async fn serve(
         _ = &mut stop => return Ok(()),
     }
     let cluster = membership.cluster().ok_or(MembershipError::Stopped)?;
-    events::follow(&membership, &shards);
+    events::follow(&membership, node.resources.clone(), &shards);
 
     let link_config = LinkConfig { trust: trust.clone(), ..LinkConfig::new(membership.process(), cluster) };
     let links = Links::new(

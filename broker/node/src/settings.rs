@@ -47,6 +47,7 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
         drain_timeout: told.drain_timeout.micros(),
         reattach_grace: told.reattach_grace.micros(),
         confirm_timeout: told.confirm_timeout.micros(),
+        moved_retention: config.balancing.retain_moved.micros(),
         ..warren_shard::Settings::new(warren_convert::amqp091::BARE)
     }
 }

@@ -215,8 +215,13 @@ impl ReplicaState {
     pub(crate) fn has_news_of_damage(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| {
             let lost = |damage: &Damage| damage.lost;
-            assignment.damaged.get(&self.me).map(lost) != self.damage().as_ref().map(lost)
+            assignment.damaged.get(&self.me).map(lost) != self.damage_to_report().as_ref().map(lost)
         })
+    }
+
+    /// The damage of a copy that is only retained after a move does not concern the queue (§6.6).
+    fn damage_to_report(&self) -> Option<Damage> {
+        self.damage().filter(|_| self.assignment.as_ref().is_some_and(|assignment| assignment.keeps(self.me.member())))
     }
 
     /// Reports the damage to the catalog, until the applied catalog shows it.
@@ -224,7 +229,7 @@ impl ReplicaState {
         let due = self.damaged.told.is_none_or(|told| now.micros_since(told) >= self.settings.proposal_retry);
         if due && self.has_news_of_damage() {
             self.damaged.told = Some(now);
-            out.push(Action::Damaged(self.damage()));
+            out.push(Action::Damaged(self.damage_to_report()));
         }
     }
 

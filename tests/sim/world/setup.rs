@@ -59,6 +59,7 @@ impl World {
             drain_timeout: rng.pick(&[5 * MS, 50 * MS, 5_000 * MS]).unwrap_or(MS),
             // Consumers come and go so quickly that a long delay would rarely find them competing.
             review_delay: if case.seed.is_multiple_of(4) { 1_000 * MS } else { MS },
+            moved_retention: if case.seed.is_multiple_of(3) { 0 } else { 1_500 * MS },
             sleep_after: 0,
             ..Settings::new(warren_convert::amqp091::BARE)
         };

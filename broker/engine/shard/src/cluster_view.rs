@@ -21,6 +21,7 @@ pub(crate) struct Cluster {
     pub(crate) boots: FxHashMap<NodeId, Boot>,
     pub(crate) links: FxHashMap<NodeId, Process>,
     pub(crate) lost: BTreeSet<Bytes>,
+    pub(crate) is_disk_low: bool,
     pub(crate) settings: Settings,
 }
 
@@ -36,13 +37,26 @@ impl Cluster {
             boots: FxHashMap::default(),
             links: FxHashMap::default(),
             lost: BTreeSet::new(),
+            is_disk_low: false,
             settings,
         }
     }
 
     pub(crate) fn view(&self) -> ClusterView<'_> {
-        let Self { now, wall, me, lease, ref live, ref left, ref boots, ref links, ref lost, ref settings } = *self;
-        ClusterView { now, wall, me, lease, live, left, boots, links, lost, settings }
+        let Self {
+            now,
+            wall,
+            me,
+            lease,
+            ref live,
+            ref left,
+            ref boots,
+            ref links,
+            ref lost,
+            is_disk_low,
+            ref settings,
+        } = *self;
+        ClusterView { now, wall, me, lease, live, left, boots, links, lost, is_disk_low, settings }
     }
 }
 
@@ -62,6 +76,8 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) links: &'a FxHashMap<NodeId, Process>,
     /// Sites that an operator has given up.
     pub(crate) lost: &'a BTreeSet<Bytes>,
+    /// See [`crate::step::Input::DiskLow`].
+    pub(crate) is_disk_low: bool,
     pub(crate) settings: &'a Settings,
 }
 

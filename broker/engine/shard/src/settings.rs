@@ -67,6 +67,8 @@ pub struct Settings {
     pub ended_sessions: usize,
     /// Bytes of publishes in one message when they are sent again.
     pub resend_bytes: usize,
+    /// How long a replica that has moved to another node stays on disk (§6.6).
+    pub moved_retention: u64,
     /// A queue falls asleep when nothing has happened to it for this long, at the latest for twice as long.
     pub sleep_after: u64,
 }
@@ -103,6 +105,7 @@ impl Settings {
             early_bytes: 1 << 20,
             ended_sessions: 256,
             resend_bytes: 1 << 20,
+            moved_retention: 0,
             sleep_after: 1_000_000,
         }
     }

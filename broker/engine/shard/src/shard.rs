@@ -387,6 +387,10 @@ impl Shard {
                 }
             }
             Input::Lease(until) => self.cluster.lease = until,
+            Input::DiskLow(is_low) => {
+                self.cluster.is_disk_low = is_low;
+                self.each(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);
+            }
             Input::Status { request, queues } => {
                 let statuses = queues.into_iter().filter_map(|queue| {
                     let local = self.queues.get_mut(&queue)?;

@@ -98,7 +98,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
     let consumers = if queue.partition() == 0 { consumers } else { 0 };
     let assignment = local.assignment()?;
-    let leading = local.is_leading();
+    let (leading, is_retained) = (local.is_leading(), local.retained_until().is_some());
     let in_sync = assignment.isr.len();
     let wanted = assignment.min_in_sync as usize;
     let state = if assignment.leader.is_none() {
@@ -173,7 +173,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         sites,
         log,
         checkpoint,
-        damage,
+        damage: damage.filter(|_| !is_retained),
+        is_retained,
         lagging,
         lags,
         totals,

@@ -104,6 +104,8 @@ pub enum Input {
     LostSites(BTreeSet<Bytes>),
     /// The node's lease runs until this moment (§6.7). `Moment(0)` means that it was given up.
     Lease(Moment),
+    /// Whether this node's disk is too full to retain replicas that have moved away (§6.6).
+    DiskLow(bool),
     /// A queue of a standby site follows its source. It is ignored unless this process leads the queue.
     Follow(QueueId, Box<Update>),
     /// A status query.

@@ -158,6 +158,7 @@ mod tests {
         let me = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(3) };
         let assignment = Assignment { predecessor: Some(predecessor), ..Assignment::default() };
         let cluster = ClusterView {
+            is_disk_low: false,
             now: Moment(0),
             wall: 0,
             me,

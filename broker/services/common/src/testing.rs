@@ -62,6 +62,7 @@ pub fn status(queue: QueueId) -> QueueStatus {
         log: (0, 0, 0),
         checkpoint: 0,
         damage: None,
+        is_retained: false,
         lagging: Vec::new(),
         lags: Vec::new(),
         deferred: 0,

@@ -25,6 +25,9 @@ impl LocalQueue {
         let me = turn.cluster.me;
         let member = me.member();
         let keeps = assignment.keeps(member);
+        if keeps {
+            self.reinstate(turn);
+        }
         if keeps && self.copy.is_none() {
             let settings = turn.cluster.settings.replica.clone();
             self.recovered(Replica::new(me, Recovery::empty(self.queue), settings));
@@ -58,7 +61,7 @@ impl LocalQueue {
         // §6.6: only the applied catalog makes a node drop its copy. If a leader has taken this
         // node in again since, it counts on this very copy, and the catalog's state is out of date.
         if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.told() <= assignment.version) {
-            self.drop_copy(turn);
+            self.retain(turn);
         }
         self.attach(turn);
         self.early_bytes = 0;
@@ -122,6 +125,7 @@ impl LocalQueue {
     pub(super) fn drop_copy(&mut self, turn: &mut Turn<'_>) {
         self.end_epoch(turn);
         self.copy = None;
+        self.retained_until = None;
         self.damage = None;
         turn.effects.writes.push((self.queue, None));
     }

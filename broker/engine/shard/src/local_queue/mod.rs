@@ -1,7 +1,7 @@
 //! One queue on one node: the replica, if the node has a copy; the leader side, if it leads the
 //! queue; and the client side for clients that are connected here. `actions` carries out what the
 //! replica asks for, `reads` handles what is read back from the store, `idle` gives memory back.
-//! `assignment` follows the catalog, and `counting` writes the counters to the log.
+//! `assignment` follows the catalog, `retention` keeps a replica that has moved away, and `counting` writes the counters to the log.
 
 mod actions;
 mod assignment;
@@ -9,6 +9,7 @@ mod counting;
 mod idle;
 mod leading;
 mod reads;
+mod retention;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -71,6 +72,8 @@ pub(crate) struct LocalQueue {
     rules: Arc<Rules>,
     copy: Option<Box<Copy>>,
     lives: u32,
+    /// Set while the copy is only retained after a move (§6.6).
+    retained_until: Option<Moment>,
     /// The damage to the copy as last reported to the catalog (§5.4).
     damage: Option<Damage>,
     /// The leader side, while this process leads.
@@ -113,6 +116,7 @@ impl LocalQueue {
             rules: Arc::default(),
             copy: None,
             lives: 0,
+            retained_until: None,
             damage: None,
             leading: None,
             handover: None,
@@ -214,7 +218,7 @@ impl LocalQueue {
     /// The next time at which something is due here, if it is known.
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
         let cleaning = self.copy.as_ref().and_then(|copy| copy.cleaner.as_ref()?.due_at());
-        let Some(leading) = &self.leading else { return cleaning };
+        let Some(leading) = &self.leading else { return cleaning.into_iter().chain(self.retained_until).min() };
         leading.due_at(clock).into_iter().chain(self.counters_due).chain(cleaning).min()
     }
 
@@ -314,7 +318,7 @@ impl LocalQueue {
         let known = self.assignment.as_ref().map(|assignment| assignment.epoch);
         match message {
             QueueMessage::Mirror(message) => {
-                if self.copy.is_some() {
+                if self.copy.is_some() && self.retained_until.is_none() {
                     self.step(Event::Mirror { from, message }, turn);
                 } else {
                     self.keep_early(from, QueueMessage::Mirror(message), turn);
@@ -403,6 +407,7 @@ impl LocalQueue {
 
     /// Time passed.
     pub(crate) fn tick(&mut self, turn: &mut Turn<'_>) {
+        self.release_retained(turn);
         self.step(Event::Tick, turn);
         if let Some(client) = &mut self.client {
             client.time_out_reports(turn.cluster.now, &mut turn.effects.replies);

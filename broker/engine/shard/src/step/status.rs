@@ -42,6 +42,8 @@ pub struct QueueStatus {
     pub checkpoint: u64,
     /// The part of the copy here that cannot be read (§5.4).
     pub damage: Option<Damage>,
+    /// Whether the copy here has moved to another node, and is only retained (§6.6).
+    pub is_retained: bool,
     /// Leader only: the mirrors that are neither in sync nor trailing.
     pub lagging: Vec<Lagging>,
     /// Leader only: how far each trailing mirror is behind what is confirmed (§4.2).

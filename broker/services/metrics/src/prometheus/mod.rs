@@ -236,6 +236,13 @@ fn queues(registry: &mut Registry, service: &Metrics, statuses: &[QueueStatus], 
     let damaged: Vec<_> = damaged.filter(|(_, damage)| !damage.unsynced).collect();
     gauge(registry, "queue_copies", "Queue replicas on this node", copies);
     gauge(registry, "queue_copies_damaged", "Damaged queue replicas on this node", damaged.len() as u64);
+    let retained = statuses.iter().filter(|status| status.is_retained).count() as u64;
+    gauge(
+        registry,
+        "queue_copies_retained",
+        "Replicas that have moved off this node and are still on its disk",
+        retained,
+    );
     gauge(registry, "queues_led", "Queues led by this node", led.len() as u64);
     let paused = led.iter().filter(|status| status.state.0 != "running").count();
     gauge(

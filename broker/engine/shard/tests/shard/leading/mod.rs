@@ -5,6 +5,7 @@ mod contract;
 mod idle;
 mod node;
 mod recipients;
+mod retention;
 
 use bytes::Bytes;
 use warren_convert::amqp091::origin;
