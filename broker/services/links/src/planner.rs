@@ -13,7 +13,7 @@ use warren_policy::Link;
 use super::authority::Reviewer;
 use super::error::PlanError;
 use super::federation::{self, Here, Upstreams};
-use super::plan::{Authority, LinkPlan, Origin};
+use super::plan::{Authority, LinkKey, LinkPlan, Origin};
 use super::{parameters, shovel, sites};
 
 /// The plans of all links, compiled again when the catalog changes.
@@ -25,6 +25,8 @@ pub(super) struct Planner {
     /// exchanges and bindings.
     by_policy: bool,
     plans: Vec<LinkPlan>,
+    /// See [`Found::unplanned`].
+    unplanned: BTreeSet<(String, String)>,
     reviewer: Reviewer,
     /// Errors that were logged already: each is logged once, not at every pass.
     logged: BTreeSet<String>,
@@ -33,7 +35,15 @@ pub(super) struct Planner {
 impl Planner {
     pub(super) const fn new(cluster: String, backends: Option<Arc<Backends>>) -> Self {
         let reviewer = Reviewer::new(backends);
-        Self { cluster, from: None, by_policy: false, plans: Vec::new(), reviewer, logged: BTreeSet::new() }
+        Self {
+            cluster,
+            from: None,
+            by_policy: false,
+            plans: Vec::new(),
+            unplanned: BTreeSet::new(),
+            reviewer,
+            logged: BTreeSet::new(),
+        }
     }
 
     pub(super) fn plans(&mut self, catalog: &State) -> &[LinkPlan] {
@@ -51,11 +61,18 @@ impl Planner {
             for error in found.errors.difference(&self.logged) {
                 warn!("{error}");
             }
-            (self.plans, self.logged) = (found.plans, found.errors);
+            (self.plans, self.unplanned, self.logged) = (found.plans, found.unplanned, found.errors);
         }
         // Permissions have no revision, so they are checked at every pass.
         self.reviewer.review(&mut self.plans, catalog);
         &self.plans
+    }
+
+    /// Whether the last plans show that a link's definition was removed. A definition that is invalid still exists, so
+    /// the messages in its buffer must stay.
+    pub(super) fn is_removed(&self, key: &LinkKey) -> bool {
+        self.plans.iter().all(|plan| plan.key != *key)
+            && !self.unplanned.contains(&(key.vhost.clone(), key.name.clone()))
     }
 }
 
@@ -64,9 +81,19 @@ impl Planner {
 struct Found {
     plans: Vec<LinkPlan>,
     errors: BTreeSet<String>,
+    /// The exchanges, by virtual host and name, that have a link with an invalid definition.
+    unplanned: BTreeSet<(String, String)>,
 }
 
 impl Found {
+    fn add_for_exchange(&mut self, vhost: &str, name: &str, plan: Result<LinkPlan, PlanError>) {
+        // Deleting the upstream is one way to remove a link.
+        if plan.as_ref().is_err_and(|error| !matches!(error, PlanError::MissingParameter(..))) {
+            self.unplanned.insert((vhost.to_owned(), name.to_owned()));
+        }
+        self.add(vhost, &format!("exchange '{name}'"), plan);
+    }
+
     fn add(&mut self, vhost: &str, what: &str, plan: Result<LinkPlan, PlanError>) {
         match plan {
             Ok(plan) => self.plans.push(plan),
@@ -121,14 +148,14 @@ fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
                 // One policy file may serve all sites, so each site skips itself.
                 for site in sites.sites.iter().filter(|site| site.name != cluster) {
                     let plan = sites::exchange_link(here, catalog, name, sites, site);
-                    found.add(vhost, &format!("exchange '{name}'"), plan);
+                    found.add_for_exchange(vhost, name, plan);
                 }
             }
             let Some(wanted) = upstreams_of(link) else { continue };
             for (upstream_name, upstream) in federation::upstreams(catalog, vhost, &wanted) {
                 let plan = upstream
                     .and_then(|upstream| federation::exchange_link(here, catalog, name, &upstream_name, &upstream));
-                found.add(vhost, &format!("exchange '{name}'"), plan);
+                found.add_for_exchange(vhost, name, plan);
             }
         }
     }
@@ -170,7 +197,30 @@ fn shovel_of(here: Here<'_>, queue: &str, text: &str) -> Result<LinkPlan, PlanEr
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use warren_catalog::{Command, ParameterKey};
+    use warren_policy::{Policy, PolicySource};
+
     use super::*;
+
+    #[test]
+    fn only_a_deleted_upstream_removes_its_link() {
+        let source =
+            serde_json::json!({"name": "p", "pattern": "^amq.fanout$", "definition": {"federation-upstream": "far"}});
+        let policy = Policy::try_from(serde_json::from_value::<PolicySource>(source).unwrap()).unwrap();
+        let key = || ParameterKey { component: "federation-upstream".into(), vhost: "/".into(), name: "far".into() };
+        let set = |value: &str| Command::SetParameter { key: key(), value: value.to_owned() };
+        let (mut state, mut planner) = (State::default(), Planner::new("c".to_owned(), None));
+        let policies = Command::ApplyPolicies { revision: 1, policies: vec![policy] };
+        for command in [Command::PutVhost { name: "/".into() }, policies, set(r#"{"uri": "amqp://far"}"#)] {
+            state.apply(&command).0.unwrap();
+        }
+        let link = planner.plans(&state)[0].key.clone();
+        for (command, is_removed) in [(set(r#"{"uri": 5}"#), false), (Command::ClearParameter { key: key() }, true)] {
+            state.apply(&command).0.unwrap();
+            assert!(planner.plans(&state).is_empty());
+            assert_eq!(planner.is_removed(&link), is_removed, "{command:?}");
+        }
+    }
 
     #[test]
     fn a_policys_shovel_is_in_the_virtual_host_of_its_queues() {

@@ -2,7 +2,7 @@
 //! placed here, as long as the node has a lease. Reconciles whenever the catalog or the set of
 //! live nodes changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,14 +127,13 @@ pub async fn supervise(
     let me = membership.process();
     loop {
         let mut here = BTreeMap::new();
-        let mut all: Option<BTreeSet<LinkKey>> = None;
-        // Without a lease other nodes may already run our links.
-        if lease.borrow().micros_since(clock::now()) > 0 {
+        // Without a lease the catalog may be stale, and other nodes may already run our links.
+        let has_lease = lease.borrow().micros_since(clock::now()) > 0;
+        if has_lease {
             let live = live.borrow_and_update().clone();
             applied.mark_unchanged();
             let catalog = membership.state();
             let plans = planner.plans(&catalog);
-            all = Some(plans.iter().map(|plan| plan.key.clone()).collect());
             let is_active = !warren_catalog::standby::is_passive(&catalog);
             for plan in plans {
                 if is_active && placement::owner(plan, &catalog, live.iter()) == Some(me) {
@@ -152,7 +151,7 @@ pub async fn supervise(
             |plan| {
                 // If the link runs on another node now, its queue at the upstream is still in
                 // use.
-                if all.as_ref().is_some_and(|all| !all.contains(&plan.key)) {
+                if has_lease && planner.is_removed(&plan.key) {
                     tokio::spawn(retire(plan, connector.clone()));
                 }
             },
