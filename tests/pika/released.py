@@ -21,6 +21,7 @@ import time
 import dialect
 import pika
 import released_backup
+import released_moved
 from cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually, in_sync
 from machines import enter
 
@@ -31,7 +32,9 @@ SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
 # The only release with an HTTP dialect of its own.
 FIRST_RELEASE = "0.1.0"
-RELEASES_WITH_BACKUPS = ["8a91ded"]
+RELEASES_WITH_BACKUPS = ["8a91ded", "1ce3825"]
+# The data directories of the others contain moved replicas.
+RELEASES_WITHOUT_MOVES = [FIRST_RELEASE, "8a91ded"]
 # What the earlier program asks of upgraded nodes.
 OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list", "policy explain plain", "vhost add more",
                 "vhost list", "user add bob secret", "user list", "permissions set bob .* .* .*",
@@ -128,6 +131,8 @@ def open_again(folders: pathlib.Path) -> None:
         cluster.own = True
         with cluster:
             cluster.up()
+            if folders.name.removesuffix(".tar.xz") not in RELEASES_WITHOUT_MOVES:
+                released_moved.drain(cluster)
             look(cluster, came_due=True)
             if folders.name == f"{FIRST_RELEASE}.tar.xz":
                 answers_as_before(cluster, FOLDERS / f"{FIRST_RELEASE}.json")
@@ -156,6 +161,8 @@ def write(program: str, version: str) -> None:
             fill(cluster, delay=0)
             (FOLDERS / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
     with released(program) as cluster:
+        if version not in RELEASES_WITHOUT_MOVES:
+            released_moved.fill(cluster)
         # It comes due while nobody runs.
         fill(cluster, delay=5_000)
         subprocess.run([program, "cluster", "down", "--data", cluster.data], check=True, stdout=subprocess.DEVNULL)
@@ -212,13 +219,18 @@ class Client(threading.Thread):
         channel.basic_ack(method.delivery_tag)
 
 
-def unowned_link_runs(node: Node) -> None:
-    """A shovel of the earlier release has no owner. It keeps running, and `warren status` names it."""
+def link_runs(node: Node, is_unowned: bool) -> None:
+    """A shovel of the earlier release keeps running. `warren status` names it if it has no owner."""
     with pika.BlockingConnection(node.parameters()) as connection:
         connection.channel().basic_publish("", "outgoing", b"across")
     eventually("shovelled", lambda: node.get("/api/queues/shop/incoming")["messages"] == 1)
     status = subprocess.run([WARREN, "status", "--node", node.http], check=True, capture_output=True, text=True).stdout
-    assert "shovel 'across' in vhost '/'" in status, status
+    assert ("shovel 'across' in vhost '/'" in status) == is_unowned, status
+
+
+def predates_format_3(program: str) -> bool:
+    """Format 3 came with the owners of links, and with the command `decommission`."""
+    return subprocess.run([program, "node", "decommission", "--help"], check=False, capture_output=True).returncode != 0
 
 
 def upgrade(program: str) -> None:
@@ -256,7 +268,7 @@ def upgrade(program: str) -> None:
         assert confirmed <= set(got), f"{len(confirmed - set(got))} of {len(confirmed)} are lost"
         assert twice <= PREFETCH * len(steps), "more came again than the clients of stopped nodes had"
         look(cluster, came_due=False)
-        unowned_link_runs(one)
+        link_runs(one, is_unowned=predates_format_3(program))
         for words in OLD_COMMANDS:
             subprocess.run([program, *words.split(), "--node", one.http], check=True, stdout=subprocess.DEVNULL)
     print(f"{len(steps)} restarts, forth and back: {len(confirmed)} confirmed, none lost, {twice} twice, at most "
@@ -279,6 +291,9 @@ def main() -> None:
             released_backup.write(cluster, program, FOLDERS / f"{version}-backup.tar")
     elif given.upgrade:
         upgrade(given.upgrade)
+        if not predates_format_3(given.upgrade):
+            with released(given.upgrade) as cluster:
+                released_moved.upgrade(cluster, given.upgrade)
     else:
         # The ports in the data directories' configuration are free in a private network namespace.
         if enter():
