@@ -24,6 +24,7 @@ queues)
     run -m unittest partitions
     run scheduled.py
     run kept.py
+    run full_disk.py
     ;;
 failover)
     run -m unittest groups selective

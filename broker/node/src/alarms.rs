@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use warren_config::{AlarmConfig, Config};
 use warren_http_client::model::Resources;
 use warren_membership::Membership;
+use warren_store::DiskSpace;
 use warren_trust::Trust;
 
 /// How often memory and disk are measured.
@@ -48,7 +49,11 @@ pub(super) async fn watch(
     let mut told: Vec<String> = Vec::new();
     let mut own: Vec<String> = Vec::new();
     loop {
-        let resources = measure(&limits, &data);
+        let mut resources = measure(&limits, &data);
+        // No other node can take over from a lone one, so publishers must not use up its reserve, whatever the limit.
+        if resources.disk_free == 0 && membership.nodes().len() <= 1 {
+            resources.disk_free_limit = resources.disk_free_limit.max(1);
+        }
         measured.send_replace(resources);
         let now = alarms(&resources);
         if now != own {
@@ -95,7 +100,7 @@ fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
         // A resource that cannot be measured raises no alarm.
         memory_used: resident().unwrap_or(0),
         memory_limit: limits.memory_high_watermark.of(total.unwrap_or(u64::MAX)),
-        disk_free: free(data).unwrap_or(u64::MAX),
+        disk_free: DiskSpace::of(data).map_or(u64::MAX, DiskSpace::available),
         disk_free_limit: limits.min_disk_free(total),
     }
 }
@@ -153,8 +158,7 @@ fn group_limit(root: &Path, process: &str) -> Option<u64> {
 /// Free bytes on the directory's disk.
 #[must_use]
 pub fn free(directory: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(directory).ok()?;
-    Some(disk.f_bavail * disk.f_frsize)
+    DiskSpace::of(directory).map(|space| space.free)
 }
 
 #[cfg(test)]

@@ -9,10 +9,6 @@ use tracing::warn;
 use warren_config::Config;
 use warren_store::{Database, Options, StoreError, is_shortage};
 
-use super::alarms;
-
-/// The free disk space that opening the directory needs, since it also writes.
-const ROOM: u64 = 16 << 20;
 /// How often opening is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -27,16 +23,11 @@ pub(super) async fn open(
     waits: &watch::Sender<Option<String>>,
 ) -> Result<Arc<Database>, StoreError> {
     let data = &config.node.data;
-    let options = Options { open_files: files, ..Options::new(&config.node.name) };
+    let options = Options { open_files: files, keeps_reserve: true, ..Options::new(&config.node.name) };
     loop {
-        let why = match alarms::free(data) {
-            Some(free) if free < ROOM => {
-                format!("the disk of {} has {} KiB free; {} MiB are required", data.display(), free >> 10, ROOM >> 20)
-            }
-            _ => match warren_store::open(data, &options) {
-                Err(error) if is_shortage(&error) => error.to_string(),
-                opened => return opened,
-            },
+        let why = match warren_store::open(data, &options) {
+            Err(error) if is_shortage(&error) => error.to_string(),
+            opened => return opened,
         };
         if waits.borrow().is_none() {
             warn!("waiting until the data directory can be opened: {why}");

@@ -61,7 +61,7 @@ use warren_http_client::model::Resources;
 use warren_membership::{Membership, MembershipError};
 use warren_replication::types::Moment;
 use warren_shard::step::Input;
-use warren_store::{StoreError, is_shortage};
+use warren_store::{StoreError, is_shortage, is_table_damage};
 
 pub use alarms::{free, memory};
 use catalog_requests::Proposals;
@@ -138,7 +138,9 @@ impl NodeError {
     /// resource.
     #[must_use]
     pub fn is_restartable(&self) -> bool {
-        matches!(self, Self::Membership(MembershipError::BegunAnew)) || is_shortage(self)
+        matches!(self, Self::Membership(MembershipError::BegunAnew))
+            || is_shortage(self)
+            || matches!(self, Self::Catalog(_)) && is_table_damage(self)
     }
 }
 

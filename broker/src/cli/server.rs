@@ -87,7 +87,15 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
     }
     let runtime =
         runtime.enable_all().build().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
-    let pid_file = config.node.pid_file.clone().map(PidFile::write).transpose()?;
+    // The pid file and the control socket may be on the disk of the data directory.
+    warren_store::make_room(&config.node.data);
+    let pid_file = match config.node.pid_file.clone().map(PidFile::write).transpose() {
+        Err(error) if warren_store::is_shortage(&error) => {
+            tracing::warn!("starting without a pid file: {error}");
+            None
+        }
+        written => written?,
+    };
     let ended = runtime.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;
         match warren_node::run(config, log, on_serving, Box::pin(stop)).await {

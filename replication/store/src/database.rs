@@ -4,17 +4,24 @@
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
+    DBRecoveryMode, ReadOptions,
+};
 use warren_replication::types::{Boot, Incarnation, NodeId};
 
 use crate::error::StoreError;
-use crate::identity::{self, ClusterId, Identity};
-use crate::logs::Logs;
+use crate::identity::{self, ClusterId, FORMAT_4, Identity};
+use crate::logs::{Logs, load_extents};
 use crate::segments::{self, Reclaimer, Segments};
+use crate::sweeper::Sweeper;
 use crate::vouched::Vouched;
+use crate::writing::Writer;
+use crate::{files, manifest, rebuild, reserve};
 
 /// Entries of all queues: (queue id, index), both big-endian.
 pub(crate) const LOG: &str = "log";
@@ -24,6 +31,13 @@ pub(crate) const META: &str = "meta";
 pub(crate) const RAFT_LOG: &str = "raft-log";
 /// The catalog's vote and snapshot (warren-membership).
 pub(crate) const RAFT_STATE: &str = "raft-state";
+
+/// The bytes of a table file of the log.
+pub(crate) const TABLE_BYTES: u64 = 32 << 20;
+/// The bytes of a block in a table file.
+pub(crate) const BLOCK_BYTES: usize = 16 << 10;
+/// The free bytes that opening a directory requires, since it also writes.
+const ROOM: u64 = 8 << 20;
 
 /// How a node's database is opened. The defaults keep RocksDB's share of the
 /// process under about 150 MiB, whatever is queued.
@@ -42,6 +56,8 @@ pub struct Options {
     pub open_files: i32,
     /// Bytes of one segment, which is the unit in which the space of large entries is freed.
     pub segment_bytes: u64,
+    /// Whether to set aside disk space with which the directory can be opened and drained when the disk is full.
+    pub keeps_reserve: bool,
 }
 
 impl Options {
@@ -55,6 +71,7 @@ impl Options {
             cache_bytes: 16 << 20,
             open_files: 512,
             segment_bytes: 32 << 20,
+            keeps_reserve: false,
         }
     }
 }
@@ -63,6 +80,7 @@ impl Options {
 pub struct Database {
     pub(crate) logs: Arc<Logs>,
     reclaimer: Reclaimer,
+    sweeper: Sweeper,
     identity: Identity,
     /// Its last sequence number when it was opened.
     found: u64,
@@ -82,46 +100,93 @@ pub struct Database {
 ///
 /// # Errors
 /// [`StoreError::Locked`] if another process uses the directory, [`StoreError::OtherNode`] if it
-/// belongs to another node, or an error of the disk. A database that lacks something that the node
-/// has vouched for is opened all the same; [`Database::check_age`] reports that.
+/// belongs to another node, a [shortage](crate::is_shortage), or [`StoreError::Unusable`]. A database that lacks
+/// something that the node has vouched for is opened all the same; [`Database::check_age`] reports that.
 pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, StoreError> {
     let data = data.as_ref();
+    try_open(data, options).map_err(|error| error.with_advice(data))
+}
+
+fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError> {
     let path = data.join("db");
-    std::fs::create_dir_all(&path).map_err(|source| StoreError::File { path: path.clone(), source })?;
+    let space = reserve::make_room(data);
+    if let Some(space) = space.filter(|space| space.free < ROOM) {
+        return Err(StoreError::DiskFull { path: data.to_owned(), free: space.free, required: ROOM });
+    }
+    std::fs::create_dir_all(&path).map_err(StoreError::file(&path))?;
+    files::prepare_recovery(data)?;
+    manifest::verify(&path)?;
 
     let cache = Cache::new_lru_cache(options.cache_bytes);
+    let log = log_family(options, &cache);
     let families = [
         ColumnFamilyDescriptor::new("default", small_family(&cache)),
-        ColumnFamilyDescriptor::new(LOG, log_family(options, &cache)),
+        ColumnFamilyDescriptor::new(LOG, log.clone()),
         ColumnFamilyDescriptor::new(META, small_family(&cache)),
         ColumnFamilyDescriptor::new(RAFT_LOG, small_family(&cache)),
         ColumnFamilyDescriptor::new(RAFT_STATE, small_family(&cache)),
     ];
-    let db = DB::open_cf_descriptors(&database_options(options), &path, families)
-        .map_err(|error| explain_lock(error, &path))?;
+    let mut tuning = database_options(options);
+    let is_disk_low = space.is_some_and(|space| space.free < 2 * reserve::MAX_RESERVE);
+    if is_disk_low {
+        // RocksDB would allocate its log files in advance, with the space that draining needs.
+        tuning = tuning.get_options_from_string("allow_fallocate=false")?;
+    }
+    let mut db = DB::open_cf_descriptors(&tuning, &path, families).map_err(|error| explain_lock(error, &path))?;
     let found = db.latest_sequence_number();
     let vouched = Vouched::open(&data.join("vouched"))?;
     let found_vouched = vouched.sequence();
-    let identity = identity::establish(&db, data, &options.node)?;
-    let (clean, directory) = (identity::clean(&db)?, data.join("segments"));
+    let directory = data.join("segments");
+    let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
+    let identity = identity::establish(&db, data, &options.node, was_used)?;
+    [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family))?;
+    rebuild::run_if_due(&mut db, data, &log)?;
+    let clean = identity::clean(&db)?;
     segments::replay(&directory, &db)?;
-    let segments = Segments::open(&directory, options.segment_bytes, &db)?;
+    let segments = Segments::open(&directory, options.segment_bytes, &db, is_disk_low)?;
+    if options.keeps_reserve {
+        reserve::restore(data, true)?;
+    }
+    let (sweeper, requests) = channel();
+    let is_format_4 = identity.format >= FORMAT_4;
     let logs = Arc::new(Logs {
-        may_use_segments: segments.is_in_use().into(),
+        may_use_segments: (is_format_4 || segments.is_in_use()).into(),
+        may_use_format_4: is_format_4.into(),
         segments,
-        db: Arc::new(db),
-        extents: RwLock::default(),
-        writer: Mutex::default(),
+        extents: RwLock::new(load_extents(&db)?),
+        db,
+        writer: Mutex::new(Writer::new(identity.format)),
         has_unsynced_frames: false.into(),
         vouched: Mutex::new(vouched),
-        sweeper: Mutex::default(),
-        aside: data.join("aside"),
+        manifest: Mutex::new(manifest::Recorder::new(path)),
+        sweeper,
+        written: 0.into(),
+        moments: 0.into(),
+        data: data.to_owned(),
     });
-    logs.load_extents()?;
-    let lacks_segments = logs.segments.lacks_files();
-    let reclaimer = Reclaimer::start(Arc::clone(&logs))?;
-    let boot = OnceLock::new();
-    Ok(Arc::new(Database { logs, reclaimer, identity, found, found_vouched, lacks_segments, clean, boot }))
+    Ok(Arc::new(Database {
+        lacks_segments: logs.segments.lacks_files(),
+        reclaimer: Reclaimer::start(Arc::clone(&logs))?,
+        sweeper: Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?,
+        logs,
+        identity,
+        found,
+        found_vouched,
+        clean,
+        boot: OnceLock::new(),
+    }))
+}
+
+/// Reads a whole column family. Damage outside the logs cannot be repaired entry by entry, so it is reported now.
+fn verify(db: &DB, family: &'static str) -> Result<(), StoreError> {
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    let mut iterator = db.raw_iterator_cf_opt(column(db, family)?, options);
+    iterator.seek_to_first();
+    while iterator.valid() {
+        iterator.next();
+    }
+    Ok(iterator.status()?)
 }
 
 impl Database {
@@ -179,7 +244,13 @@ impl Database {
     /// # Errors
     /// [`StoreError::OtherCluster`] if it belongs to another one already.
     pub fn set_cluster(&self, cluster: ClusterId) -> Result<(), StoreError> {
-        identity::set_cluster(&self.logs.db, cluster)
+        let is_new = self.cluster()?.is_none();
+        identity::set_cluster(&self.logs.db, cluster)?;
+        if is_new && self.logs.is_rolled_back() {
+            // The directory joins as it is, so nothing has to be kept for a newer state of its database.
+            self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())?;
+        }
+        Ok(())
     }
 
     /// The database's last sequence number when it was opened.
@@ -240,9 +311,11 @@ impl Database {
     pub fn close(&self) -> Result<(), StoreError> {
         let sequence = self.logs.db.latest_sequence_number();
         match self.boot.get() {
-            Some(boot) => identity::end(&self.logs.db, *boot)?,
-            None => self.logs.db.flush_wal(true)?,
+            Some(boot) => identity::end(&self.logs.db, *boot),
+            None => self.logs.db.flush_wal(true).map_err(Into::into),
         }
+        .inspect_err(|error| self.logs.note_failed_write(error))?;
+        self.logs.manifest.lock().update();
         self.logs.vouched.lock().write(sequence)
     }
 }
@@ -254,7 +327,7 @@ impl Drop for Database {
             tracing::warn!(%error, "the final fsync failed while closing the store");
         }
         // The sweeper's thread holds the database open too.
-        self.logs.sweeper.lock().stop(&self.logs.db);
+        self.sweeper.stop();
     }
 }
 
@@ -292,12 +365,20 @@ fn database_options(options: &Options) -> rocksdb::Options {
 /// Young levels are not compressed, since most entries are deleted before they get further down.
 fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut family = rocksdb::Options::default();
-    family.set_block_based_table_factory(&tables(cache));
+    let mut tables = tables(cache);
+    // Lookups get past a damaged block only with a filter; see `view.rs`.
+    tables.set_bloom_filter(10.0, false);
+    // The filter of a whole table may not fit into the cache, and each lookup would then read it again.
+    tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    tables.set_partition_filters(true);
+    family.set_block_based_table_factory(&tables);
+    // The sweeper enables them while the disk has room.
+    family.set_disable_auto_compactions(true);
     family.set_write_buffer_size(options.memtable_bytes);
     family.set_max_write_buffer_number(3);
     family.set_compression_type(DBCompressionType::None);
     family.set_bottommost_compression_type(DBCompressionType::Lz4);
-    family.set_target_file_size_base(32 << 20);
+    family.set_target_file_size_base(TABLE_BYTES);
     family
 }
 
@@ -314,7 +395,10 @@ fn small_family(cache: &Cache) -> rocksdb::Options {
 fn tables(cache: &Cache) -> BlockBasedOptions {
     let mut tables = BlockBasedOptions::default();
     tables.set_block_cache(cache);
-    tables.set_block_size(16 << 10);
+    tables.set_block_size(BLOCK_BYTES);
+    // From version 6 on, a block's checksum covers its file and offset, which exposes misplaced and stale blocks. All
+    // releases write this version.
+    tables.set_format_version(7);
     tables.set_cache_index_and_filter_blocks(true);
     tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
     tables
@@ -322,7 +406,7 @@ fn tables(cache: &Cache) -> BlockBasedOptions {
 
 /// RocksDB reports this as "IO error: While lock file: …/LOCK: Resource temporarily unavailable".
 fn explain_lock(error: rocksdb::Error, path: &Path) -> StoreError {
-    if error.kind() == rocksdb::ErrorKind::IOError && error.as_ref().contains("lock") {
+    if ["While lock file", "lock hold by current process"].iter().any(|cause| error.as_ref().contains(cause)) {
         return StoreError::Locked { path: PathBuf::from(path) };
     }
     StoreError::Rocks(error)

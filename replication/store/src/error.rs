@@ -16,6 +16,43 @@ pub fn is_shortage(error: &dyn std::error::Error) -> bool {
     CAUSES.iter().any(|cause| text.contains(cause))
 }
 
+/// Whether a write has failed because a compaction could not read one of RocksDB's tables. The next start replaces the
+/// table.
+#[must_use]
+pub fn is_table_damage(error: &dyn std::error::Error) -> bool {
+    const CAUSES: [&str; 3] = ["Corruption", "While pread", "While open a file for random read"];
+    let text = error.to_string();
+    text.contains(".sst") && CAUSES.iter().any(|cause| text.contains(cause)) && !is_shortage(error)
+}
+
+/// What to do about damage. The node cannot know whether other nodes have its queues.
+const DAMAGE_ADVICE: &str = "Delete nothing: this directory may hold the last copy of a queue. If the other nodes \
+     are up and `warren queues` shows no queue as down, move the directory away and start the node with an empty one. \
+     Otherwise copy the directory, check the disk, and see \"A node cannot open its data directory\" in the \
+     troubleshooting guide";
+
+/// What to do about an error whose text contains one of these causes.
+const ADVICE: [(&[&str], &str); 5] = [
+    (
+        &["Permission denied", "Operation not permitted"],
+        "Give the user that runs the node read and write access to the directory and all of its files",
+    ),
+    (
+        &["Read-only file system"],
+        "Mount the file system for writing. If the kernel has made it read-only, check the disk first",
+    ),
+    (&["Not a directory", "File exists"], "Set node.data to a directory"),
+    (
+        &["Column families not opened"],
+        "A newer version of Warren has written it; start that version, and leave the directory as it is",
+    ),
+    (
+        &["the file 'vouched'"],
+        "The file holds no messages. Move it away and start the node again, which then cannot detect whether its last \
+         writes were lost",
+    ),
+];
+
 /// An error of the store. Only errors that are a shortage ([`is_shortage`]) may be retried, and
 /// writes never: after a failed write, what is on disk is unknown until the store is opened again.
 #[derive(Debug, thiserror::Error)]
@@ -49,12 +86,41 @@ pub enum StoreError {
         given: ClusterId,
     },
     /// The directory has a format that this version of the program does not read.
-    #[error("the data directory has format {found}; this version reads format {expected}")]
+    #[error(
+        "{} has storage format {found}, but this version reads formats up to {expected}; start the newer version \
+         that has written it, and leave the directory as it is",
+        path.display()
+    )]
     Format {
+        /// The data directory.
+        path: PathBuf,
         /// The directory's format.
         found: u64,
         /// The format that this program writes.
         expected: u64,
+    },
+    /// A file in the directory is damaged, missing or inaccessible.
+    #[error("cannot open the data directory {}: {cause}. {advice}", path.display())]
+    Unusable {
+        /// The data directory.
+        path: PathBuf,
+        /// The error, which names the file.
+        cause: Box<StoreError>,
+        /// What the operator can do.
+        advice: &'static str,
+    },
+    /// The disk lacks the room that opening the directory needs.
+    #[error(
+        "No space left on device: the disk of {} has {} KiB free; {} MiB are required",
+        path.display(), free >> 10, required >> 20
+    )]
+    DiskFull {
+        /// The data directory.
+        path: PathBuf,
+        /// The free bytes.
+        free: u64,
+        /// The required bytes.
+        required: u64,
     },
     /// The database ends before what this node has vouched for. So the log is damaged or was rolled back; a
     /// torn last write cannot cause this (§5.5).
@@ -68,7 +134,7 @@ pub enum StoreError {
         /// The sequence number up to which everything is known to have been on disk.
         vouched: u64,
     },
-    /// A log has a hole, or a write does not continue it.
+    /// A write does not continue its log.
     #[error("queue {queue}: entry {expected} is missing from the log, found {found}")]
     Gap {
         /// The queue.
@@ -111,6 +177,17 @@ impl StoreError {
     /// Adds a path to the error of an operation on it.
     pub(crate) fn file(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::File { path: path.to_owned(), source }
+    }
+
+    /// Adds advice to an error that keeps the data directory from opening, unless it has some or is temporary.
+    pub(crate) fn with_advice(self, data: &Path) -> Self {
+        if is_shortage(&self) || matches!(self, Self::Locked { .. } | Self::OtherNode { .. } | Self::Format { .. }) {
+            return self;
+        }
+        let text = self.to_string();
+        let known = ADVICE.iter().find(|(causes, _)| causes.iter().any(|cause| text.contains(cause)));
+        let advice = known.map_or(DAMAGE_ADVICE, |(_, advice)| advice);
+        Self::Unusable { path: data.to_owned(), cause: Box::new(self), advice }
     }
 }
 

@@ -15,7 +15,9 @@ use crate::error::StoreError;
 /// The format of a directory without segments, which all releases can open.
 const FORMAT: u64 = 1;
 /// The format of a directory from its first segment on.
-const FORMAT_WITH_SEGMENTS: u64 = 3;
+pub(crate) const FORMAT_WITH_SEGMENTS: u64 = 3;
+/// The format in which locations have fingerprints, and frames are bound to their offsets.
+pub(crate) const FORMAT_4: u64 = 4;
 
 const KEY_FORMAT: &[u8] = b"n/format";
 /// The version of the program that made the directory. The first release did not write it.
@@ -51,12 +53,17 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     pub(crate) incarnation: Incarnation,
     pub(crate) is_of_first_release: bool,
+    /// The storage format when the directory was opened.
+    pub(crate) format: u64,
 }
 
 /// Reads the directory's identity, or draws and stores one if the directory is new. Refuses a directory of
-/// another node or format.
-pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, StoreError> {
+/// another node or format. `was_used` tells whether the files beside the database show that it had an identity.
+pub(crate) fn establish(db: &DB, path: &Path, name: &str, was_used: bool) -> Result<Identity, StoreError> {
     let Some(format) = get_u64(db, KEY_FORMAT)? else {
+        if was_used {
+            return Err(StoreError::Identity("the database in 'db' is empty, but the node has stored data before"));
+        }
         let incarnation = Incarnation(rand::random::<u64>().max(1));
         let meta = column(db, META)?;
         let mut batch = WriteBatch::default();
@@ -65,10 +72,10 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, St
         batch.put_cf(meta, KEY_NAME, name.as_bytes());
         batch.put_cf(meta, KEY_INCARNATION, incarnation.0.to_be_bytes());
         db.write_opt(batch, &synced())?;
-        return Ok(Identity { name: name.to_owned(), incarnation, is_of_first_release: false });
+        return Ok(Identity { name: name.to_owned(), incarnation, is_of_first_release: false, format: FORMAT });
     };
-    if format != FORMAT && format != FORMAT_WITH_SEGMENTS {
-        return Err(StoreError::Format { found: format, expected: FORMAT_WITH_SEGMENTS });
+    if ![FORMAT, FORMAT_WITH_SEGMENTS, FORMAT_4].contains(&format) {
+        return Err(StoreError::Format { path: path.to_owned(), found: format, expected: FORMAT_4 });
     }
     let found = db
         .get_cf(column(db, META)?, KEY_NAME)?
@@ -79,13 +86,12 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str) -> Result<Identity, St
     }
     let incarnation = get_u64(db, KEY_INCARNATION)?.ok_or(StoreError::Identity("no incarnation"))?;
     let is_of_first_release = db.get_cf(column(db, META)?, KEY_MADE_BY)?.is_none();
-    Ok(Identity { name: found, incarnation: Incarnation(incarnation), is_of_first_release })
+    Ok(Identity { name: found, incarnation: Incarnation(incarnation), is_of_first_release, format })
 }
 
-/// Makes releases that know no segments refuse the directory.
-pub(crate) fn mark_segments(db: &DB, batch: &mut WriteBatch) -> Result<(), StoreError> {
-    batch.put_cf(column(db, META)?, KEY_FORMAT, FORMAT_WITH_SEGMENTS.to_be_bytes());
-    Ok(())
+/// Makes releases that do not know this format refuse the directory. Returns once that is on disk.
+pub(crate) fn set_format(db: &DB, format: u64) -> Result<(), StoreError> {
+    put_u64(db, KEY_FORMAT, format)
 }
 
 /// Gives the directory the identity of a new disk: a new incarnation, no cluster, and nothing of a

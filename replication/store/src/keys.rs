@@ -20,6 +20,10 @@ pub(crate) const RECEIVED: u8 = b'r';
 pub(crate) enum Stored<'a> {
     Inline(&'a [u8]),
     At(Location),
+    /// The log has a hole here, or the value cannot be decoded.
+    Missing,
+    /// RocksDB cannot read the block that may hold the key.
+    Unreadable(&'a rocksdb::Error),
 }
 
 pub(crate) fn entry_key(queue: QueueId, index: u64) -> [u8; 16] {
@@ -41,14 +45,13 @@ pub(crate) fn meta_key(queue: QueueId, kind: u8) -> [u8; 10] {
 }
 
 /// Decodes a key of `log` and its value.
-pub(crate) fn decode_entry<'a>(queue: QueueId, key: &[u8], value: &'a [u8]) -> Result<(Index, Stored<'a>), StoreError> {
-    let (key, suffix) = key.split_first_chunk().ok_or_else(|| damaged(queue, Index(0), "a log key is too short"))?;
+pub(crate) fn decode_entry<'a>(key: &[u8], value: &'a [u8]) -> Option<(Index, Stored<'a>)> {
+    let (key, suffix) = key.split_first_chunk()?;
     let index = Index(u128::from_be_bytes(*key) as u64);
     if suffix.is_empty() {
-        return Ok((index, Stored::Inline(value)));
+        return Some((index, Stored::Inline(value)));
     }
-    let location = Location::decode(value).ok_or_else(|| damaged(queue, index, "a location of the wrong size"))?;
-    Ok((index, Stored::At(location)))
+    Some((index, Location::decode(value).map_or(Stored::Missing, Stored::At)))
 }
 
 pub(crate) fn number(queue: QueueId, value: &[u8]) -> Result<u64, StoreError> {

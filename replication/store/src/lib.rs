@@ -4,34 +4,41 @@
 //! combines the writes of all shards into one fsync.
 //!
 //! The store knows nothing of epochs or commits. It keeps bytes under (queue, index) and promises
-//! three things:
+//! four things:
 //!
 //! * what [`LogStore::commit`] has returned `Ok` for survives a power loss;
 //! * of what was written but not synced, a power loss can only take a suffix;
-//! * a batch is stored as a whole or not at all.
+//! * a batch is stored as a whole or not at all;
+//! * a read returns the entry that was last written under its key, or bytes that fail the entry's checksum.
 
 mod aside;
 mod database;
 mod error;
 mod extent;
+mod files;
 mod group_commit;
 mod identity;
 mod keys;
 mod logs;
+mod manifest;
 mod memory;
 mod moment;
+mod rebuild;
+mod reserve;
 mod segments;
 mod sweeper;
+mod view;
 mod vouched;
 mod writing;
 
 pub use aside::read_aside;
 pub use database::{Database, Options, open};
-pub use error::{StoreError, is_shortage};
+pub use error::{StoreError, is_shortage, is_table_damage};
 pub use group_commit::{COMMIT_BOUNDS, CommitStats, Done, GroupCommit, Submission};
 pub use identity::{ClusterId, node_id};
 pub use memory::MemoryStore;
 pub use moment::{Copied, Moment};
+pub use reserve::{DiskSpace, make_room};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
@@ -107,8 +114,11 @@ pub trait LogStore: Send + Sync + 'static {
     /// Entries from `first` on, without gaps: about `max_bytes`, but at least one. Returns fewer or none if
     /// they are not there (released, truncated, or not yet written).
     ///
+    /// An entry that is missing, unreadable, misplaced or stale is returned empty, and [`Write::Rewrite`] repairs it.
+    /// The caller verifies each entry's own checksum (`warren_replication::record::check`), which covers other damage.
+    ///
     /// # Errors
-    /// If the disk fails; [`StoreError::Gap`] if the log has a hole.
+    /// If the machine is [short of a resource](is_shortage).
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError>;
 
     /// All queues of which anything is stored, in id order.
@@ -118,11 +128,11 @@ pub trait LogStore: Send + Sync + 'static {
     fn recover(&self) -> Result<Vec<StoredQueue>, StoreError>;
 
     /// Passes a queue's entries to `visit`, in order and without gaps. It skips those before `from`, unless the
-    /// store knows of damage. Checksums are verified by the reader (`warren_replication::record`), not here.
+    /// store knows of damage. Damaged entries are empty, as with [`LogStore::read`].
     /// If `visit` returns an error, this ends with it.
     ///
     /// # Errors
-    /// If the disk fails; [`StoreError::Gap`] if the log has a hole; or the error of `visit`.
+    /// A shortage, or the error of `visit`.
     fn entries(
         &self,
         queue: QueueId,

@@ -4,46 +4,50 @@
 //! overwritten by smaller ones. Reads start at the known first index, never at the bare queue
 //! prefix, since a seek over many deleted keys takes seconds.
 
-use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{ColumnFamily, DB, DBRawIterator, ReadOptions};
+use rocksdb::{ColumnFamily, DB, ReadOptions};
 use rustc_hash::FxHashMap;
 use warren_replication::step::Write;
 use warren_replication::types::{Boot, Epoch, Index, QueueId};
 
 use crate::database::{Database, LOG, META, column};
-use crate::error::{StoreError, is_shortage};
+use crate::error::{StoreError, is_shortage, is_table_damage};
 use crate::extent::Extent;
-use crate::keys::{CHECKPOINT, EPOCH, FIRST, RECEIVED, Stored, damaged, decode_entry, entry_key, location_key, number};
+use crate::keys::{CHECKPOINT, EPOCH, FIRST, RECEIVED, Stored, damaged, location_key, number};
 use crate::segments::{Location, SegmentReader, Segments};
-use crate::sweeper::Sweeper;
+use crate::view::View;
 use crate::vouched::Vouched;
 use crate::writing::Writer;
-use crate::{LogStore, StoredQueue};
+use crate::{LogStore, StoredQueue, manifest, rebuild, sweeper};
 
-/// How many bytes RocksDB reads ahead in a log. Not more than one read asks for, since the iterator takes
-/// what was read ahead with it.
-const READ_AHEAD: usize = 256 << 10;
+/// A damaged entry counts as this many bytes of a read, which bounds their number.
+const DAMAGED_BYTES: usize = 1 << 10;
 
 /// The part of a [`Database`] that its threads share.
 pub(crate) struct Logs {
-    pub(crate) db: Arc<DB>,
+    pub(crate) db: DB,
     /// Where each queue's log begins and ends. Changed only under the `writer` lock.
     pub(crate) extents: RwLock<FxHashMap<QueueId, Extent>>,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) segments: Segments,
     pub(crate) may_use_segments: AtomicBool,
+    pub(crate) may_use_format_4: AtomicBool,
     /// Whether commits are on disk only as frames.
     pub(crate) has_unsynced_frames: AtomicBool,
     pub(crate) vouched: Mutex<Vouched>,
-    pub(crate) sweeper: Mutex<Sweeper>,
-    /// The directory for logs that an unclean election left behind.
-    pub(crate) aside: PathBuf,
+    pub(crate) manifest: Mutex<manifest::Recorder>,
+    pub(crate) sweeper: Sender<sweeper::Request>,
+    /// The approximate bytes of all writes since the store was opened.
+    pub(crate) written: AtomicU64,
+    /// The number of [`crate::Moment`]s that exist.
+    pub(crate) moments: AtomicUsize,
+    /// The data directory.
+    pub(crate) data: PathBuf,
 }
 
 impl LogStore for Database {
@@ -56,7 +60,7 @@ impl LogStore for Database {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.logs.sync()
+        self.logs.sync().inspect_err(|error| self.logs.note_failed_write(error))
     }
 
     fn stage(&self, entry: &Bytes) -> Result<(), StoreError> {
@@ -71,6 +75,11 @@ impl LogStore for Database {
         self.logs.may_use_segments.store(true, Relaxed);
     }
 
+    fn allow_format_4(&self) {
+        self.allow_format_3();
+        self.logs.may_use_format_4.store(true, Relaxed);
+    }
+
     fn expect_reads(&self) {
         self.logs.segments.expect_reads();
     }
@@ -78,7 +87,7 @@ impl LogStore for Database {
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         let reader = self.logs.scan(queue, first, |_, entry| {
-            bytes += entry.len();
+            bytes += if entry.is_empty() { DAMAGED_BYTES } else { entry.len() };
             entries.push(entry);
             Ok(bytes < max_bytes)
         })?;
@@ -94,7 +103,7 @@ impl LogStore for Database {
 
     fn recover(&self) -> Result<Vec<StoredQueue>, StoreError> {
         let mut queues: Vec<StoredQueue> = Vec::new();
-        self.logs.scan_meta(|queue, kind, value| {
+        scan_meta(&self.logs.db, |queue, kind, value| {
             if queues.last().is_none_or(|last| last.queue != queue) {
                 queues.push(StoredQueue {
                     queue,
@@ -148,6 +157,16 @@ impl Logs {
         self.may_use_segments.load(Relaxed)
     }
 
+    pub(crate) fn uses_format_4(&self) -> bool {
+        self.may_use_format_4.load(Relaxed)
+    }
+
+    /// Whether the database is older than the files beside it. It is then no evidence that data is unused.
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        let vouched = self.vouched.lock().sequence();
+        self.db.latest_sequence_number() < vouched
+    }
+
     /// Syncs RocksDB's log.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let sequence = self.db.latest_sequence_number();
@@ -155,40 +174,21 @@ impl Logs {
         self.vouched.lock().note(sequence)
     }
 
+    /// Has the next start rebuild the tables if a write has failed because one of them is damaged.
+    pub(crate) fn note_failed_write(&self, error: &StoreError) {
+        if is_table_damage(error)
+            && let Err(error) = rebuild::request(&self.data)
+        {
+            tracing::error!(%error, "cannot schedule the repair of a damaged table");
+        }
+    }
+
     /// The first index of a log.
     pub(crate) fn first(&self, queue: QueueId) -> Index {
         Index(self.extents.read().get(&queue).map_or(0, |extent| extent.first))
     }
 
-    /// Finds out where each log begins (from its record) and ends (from its last key).
-    pub(crate) fn load_extents(&self) -> Result<(), StoreError> {
-        let mut extents = FxHashMap::default();
-        self.scan_meta(|queue, kind, value| {
-            let extent: &mut Extent = extents.entry(queue).or_default();
-            if kind == FIRST {
-                let first = number(queue, value)?;
-                *extent = Extent { first, next: self.end(queue, first)? };
-            }
-            Ok(())
-        })?;
-        *self.extents.write() = extents;
-        Ok(())
-    }
-
-    /// The index after the last entry at or above `first`.
-    fn end(&self, queue: QueueId, first: u64) -> Result<u64, StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(entry_key(queue, first));
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(LOG)?, options);
-        iterator.seek_for_prev(entry_key(queue, u64::MAX));
-        match iterator.item() {
-            Some((key, value)) => Ok(decode_entry(queue, key, value)?.0.0 + 1),
-            None => Ok(iterator.status().map(|()| first)?),
-        }
-    }
-
-    /// Visits the entries from `first` on until `visit` returns false or the log ends. Checks that there
-    /// are no gaps.
+    /// Visits the entries from `first` on until `visit` returns false or the log ends.
     pub(crate) fn scan(
         &self,
         queue: QueueId,
@@ -197,36 +197,16 @@ impl Logs {
     ) -> Result<SegmentReader<'_>, StoreError> {
         let mut reader = self.segments.reader();
         // The extent only covers entries that are there both before and after a commit in progress. The
-        // iterator's view is fixed while the extents are locked. So it contains all of these entries,
+        // view is fixed while the extents are locked. So it contains all of these entries,
         // whatever is committed meanwhile.
         let extents = self.extents.read();
         let extent = extents.get(&queue).copied().unwrap_or_default();
         if !(extent.first..extent.next).contains(&first.0) {
             return Ok(reader);
         }
-        let iterator = self.db.raw_iterator_cf_opt(self.family(LOG)?, read_options(queue, first.0..extent.next));
+        let view = View::new(&self.db);
         drop(extents);
-        match visit_entries(iterator, &mut reader, (queue, first), visit)? {
-            Some(expected) if expected.0 < extent.next => Err(StoreError::Gap { queue, expected, found: Index(0) }),
-            _ => Ok(reader),
-        }
-    }
-
-    /// Visits what is stored under these indexes, without reading segments.
-    pub(crate) fn locations(
-        &self,
-        queue: QueueId,
-        indexes: Range<u64>,
-        mut visit: impl FnMut(Index, Stored<'_>),
-    ) -> Result<(), StoreError> {
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(LOG)?, read_options(queue, indexes));
-        iterator.seek_to_first();
-        while let Some((key, value)) = iterator.item() {
-            let (index, stored) = decode_entry(queue, key, value)?;
-            visit(index, stored);
-            iterator.next();
-        }
-        Ok(iterator.status()?)
+        visit_entries(&view, &mut reader, queue, first.0..extent.next, visit).map(|()| reader)
     }
 
     /// The location of an entry, if it is in a segment.
@@ -234,55 +214,60 @@ impl Logs {
         let value = self.db.get_pinned_cf(self.family(LOG)?, location_key(queue, index.0))?;
         Ok(value.and_then(|value| Location::decode(&value)))
     }
+}
 
-    fn scan_meta(&self, mut visit: impl FnMut(QueueId, u8, &[u8]) -> Result<(), StoreError>) -> Result<(), StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(*b"q");
-        options.set_iterate_upper_bound(*b"r");
-        let mut iterator = self.db.raw_iterator_cf_opt(self.family(META)?, options);
-        iterator.seek_to_first();
-        while let Some((key, value)) = iterator.item() {
-            let [b'q', id @ .., kind] = key else {
-                return Err(StoreError::Identity("a record under an unknown key"));
-            };
-            let id = id.try_into().map_err(|_| StoreError::Identity("a record under an unknown key"))?;
-            visit(QueueId(u64::from_be_bytes(id)), *kind, value)?;
-            iterator.next();
+/// Finds out where each log begins (from its record) and ends (from its last key).
+pub(crate) fn load_extents(db: &DB) -> Result<FxHashMap<QueueId, Extent>, StoreError> {
+    let (view, mut extents) = (View::new(db), FxHashMap::default());
+    scan_meta(db, |queue, kind, value| {
+        let extent: &mut Extent = extents.entry(queue).or_default();
+        if kind == FIRST {
+            let first = number(queue, value)?;
+            *extent = Extent { first, next: view.end(queue, first)? };
         }
-        Ok(iterator.status()?)
-    }
+        Ok(())
+    })?;
+    Ok(extents)
 }
 
-/// The options for reading these indexes of a log in order.
-pub(crate) fn read_options(queue: QueueId, indexes: Range<u64>) -> ReadOptions {
+fn scan_meta(db: &DB, mut visit: impl FnMut(QueueId, u8, &[u8]) -> Result<(), StoreError>) -> Result<(), StoreError> {
     let mut options = ReadOptions::default();
-    options.set_iterate_range(entry_key(queue, indexes.start)..entry_key(queue, indexes.end));
-    options.set_readahead_size(READ_AHEAD);
-    options.fill_cache(false);
-    options
-}
-
-/// Visits an iterator's entries, which must be consecutive from `first` on. Returns the index after the last
-/// one, or `None` if `visit` returned false.
-pub(crate) fn visit_entries(
-    mut iterator: DBRawIterator<'_>,
-    reader: &mut SegmentReader<'_>,
-    (queue, first): (QueueId, Index),
-    mut visit: impl FnMut(Index, Bytes) -> Result<bool, StoreError>,
-) -> Result<Option<Index>, StoreError> {
-    let mut expected = first;
+    options.set_iterate_lower_bound(*b"q");
+    options.set_iterate_upper_bound(*b"r");
+    let mut iterator = db.raw_iterator_cf_opt(column(db, META)?, options);
     iterator.seek_to_first();
     while let Some((key, value)) = iterator.item() {
-        let entry = match decode_entry(queue, key, value)? {
-            (found, _) if found != expected => return Err(StoreError::Gap { queue, expected, found }),
-            (_, Stored::Inline(entry)) => Bytes::copy_from_slice(entry),
-            (_, Stored::At(location)) => reader.read(location)?,
+        let [b'q', id @ .., kind] = key else {
+            return Err(StoreError::Identity("a record under an unknown key"));
         };
-        if !visit(expected, entry)? {
-            return Ok(None);
-        }
-        expected = expected.next();
+        let id = id.try_into().map_err(|_| StoreError::Identity("a record under an unknown key"))?;
+        visit(QueueId(u64::from_be_bytes(id)), *kind, value)?;
         iterator.next();
     }
-    Ok(iterator.status().map(|()| Some(expected))?)
+    Ok(iterator.status()?)
+}
+
+/// Visits the entries with these indexes until `visit` returns false. A damaged entry is empty.
+pub(crate) fn visit_entries(
+    view: &View<'_>,
+    reader: &mut SegmentReader<'_>,
+    queue: QueueId,
+    indexes: std::ops::Range<u64>,
+    mut visit: impl FnMut(Index, Bytes) -> Result<bool, StoreError>,
+) -> Result<(), StoreError> {
+    let mut is_logged = false;
+    view.walk(queue, indexes, |index, stored| {
+        let entry = match stored {
+            Stored::Inline(entry) => Bytes::copy_from_slice(entry),
+            Stored::At(location) => reader.read(queue, index, location)?,
+            Stored::Missing => Bytes::new(),
+            Stored::Unreadable(error) => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::error!(%queue, entry = %index, %error, "cannot read an entry");
+                }
+                Bytes::new()
+            }
+        };
+        visit(index, entry)
+    })
 }

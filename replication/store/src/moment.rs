@@ -1,21 +1,21 @@
 //! The stored queues as they were at one moment, while writes continue. Backups are read from this.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rocksdb::Snapshot;
 use warren_replication::types::{Index, QueueId};
 
-use crate::database::{Database, LOG, META};
+use crate::database::Database;
 use crate::error::StoreError;
-use crate::keys::{CHECKPOINT, FIRST, meta_key, number};
-use crate::logs::{read_options, visit_entries};
+use crate::logs::visit_entries;
 use crate::segments::SegmentReader;
+use crate::view::View;
 
 /// What a database held at one moment. The disk does not get the space of it back while this lives.
 pub struct Moment<'a> {
     database: &'a Database,
-    snapshot: Snapshot<'a>,
+    view: View<'a>,
     segments: SegmentReader<'a>,
 }
 
@@ -38,11 +38,12 @@ impl Database {
         let segments = self.logs.segments.reader();
         // Every write takes this lock before it ends.
         let held = self.logs.extents.read();
-        let snapshot = self.logs.db.snapshot();
+        let view = View::new(&self.logs.db);
         begun();
         std::thread::sleep(hold);
         drop(held);
-        Moment { database: self, snapshot, segments }
+        self.logs.moments.fetch_add(1, Relaxed);
+        Moment { database: self, view, segments }
     }
 }
 
@@ -52,30 +53,33 @@ impl Moment<'_> {
     /// # Errors
     /// If the disk fails, or a record is damaged.
     pub fn queue(&self, queue: QueueId) -> Result<Option<Copied>, StoreError> {
-        let meta = self.database.logs.family(META)?;
-        let checkpoint = self.snapshot.get_cf(meta, meta_key(queue, CHECKPOINT))?;
-        let first = self.snapshot.get_cf(meta, meta_key(queue, FIRST))?;
+        let (checkpoint, first) = (self.view.checkpoint(queue)?, self.view.first(queue)?);
         if checkpoint.is_none() && first.is_none() {
             return Ok(None);
         }
-        let first = first.map_or(Ok(0), |value| number(queue, &value))?;
-        Ok(Some(Copied { checkpoint: checkpoint.map(Bytes::from), first: Index(first) }))
+        Ok(Some(Copied { checkpoint: checkpoint.map(Bytes::from), first: Index(first.unwrap_or(0)) }))
     }
 
     /// Passes the entries of a queue from `first` on to `visit`, in order and without gaps, until it
-    /// returns false. `first` must not be below that of [`Copied`]. Checksums are not verified here.
+    /// returns false. `first` must not be below that of [`Copied`]. Damaged entries are empty, as with
+    /// [`crate::LogStore::read`].
     ///
     /// # Errors
-    /// If the disk fails, or the log has a hole.
+    /// If the machine is short of a resource.
     pub fn entries(
         &self,
         queue: QueueId,
         first: Index,
         mut visit: impl FnMut(Index, Bytes) -> bool,
     ) -> Result<(), StoreError> {
-        let options = read_options(queue, first.0..u64::MAX);
-        let iterator = self.snapshot.raw_iterator_cf_opt(self.database.logs.family(LOG)?, options);
+        let end = self.view.end(queue, first.0)?;
         let visit = |index, entry| Ok(visit(index, entry));
-        visit_entries(iterator, &mut self.segments.fork(), (queue, first), visit).map(drop)
+        visit_entries(&self.view, &mut self.segments.fork(), queue, first.0..end, visit)
+    }
+}
+
+impl Drop for Moment<'_> {
+    fn drop(&mut self) {
+        self.database.logs.moments.fetch_sub(1, Relaxed);
     }
 }

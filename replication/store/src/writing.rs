@@ -11,13 +11,13 @@ use warren_replication::types::{Index, QueueId};
 
 use crate::aside::Aside;
 use crate::database::{LOG, META};
-use crate::error::StoreError;
+use crate::error::{StoreError, is_shortage};
 use crate::extent::Extent;
-use crate::identity::synced;
+use crate::identity::{self, FORMAT_4, FORMAT_WITH_SEGMENTS, synced};
 use crate::keys::{CHECKPOINT, EPOCH, FIRST, RECEIVED, entry_key, location_key, meta_key};
 use crate::logs::Logs;
-use crate::segments::{Active, Location, MIN_COMMIT, MIN_ENTRY, SMALL_FRAME};
-use crate::sweeper::Part;
+use crate::segments::{Active, Location, MIN_COMMIT, MIN_ENTRY, SMALL_FRAME, fingerprint};
+use crate::sweeper::{self, Request};
 use crate::{STAGED_BYTES, entries_of, weight};
 
 /// Room for the keys of a write. A batch that has to grow copies all that it has.
@@ -39,11 +39,17 @@ pub(crate) struct Writer {
     /// Whether that batch may not be on disk.
     is_unsynced: bool,
     has_failed: bool,
+    /// The storage format that the directory is marked with.
+    format: u64,
     /// The time of the last commit, and the number of commits since the last pause.
     streak: Option<(Instant, u32)>,
 }
 
 impl Writer {
+    pub(crate) fn new(format: u64) -> Self {
+        Self { format, ..Self::default() }
+    }
+
     /// Counts a commit, and returns whether it is one of many.
     fn count_commit(&mut self) -> bool {
         let now = Instant::now();
@@ -64,12 +70,30 @@ impl Logs {
         self.put_locked(&mut self.writer.lock(), writes, sync)
     }
 
+    /// Marks the directory with the format of the next write, before that write can reach the disk.
+    pub(crate) fn raise_format(&self, writer: &mut Writer, uses_segment: bool) -> Result<(), StoreError> {
+        let format = match (self.uses_format_4(), uses_segment) {
+            (true, _) => FORMAT_4,
+            (false, true) => FORMAT_WITH_SEGMENTS,
+            (false, false) => return Ok(()),
+        };
+        if writer.format < format {
+            identity::set_format(&self.db, format).inspect_err(|_| writer.has_failed = true)?;
+            writer.format = format;
+        }
+        Ok(())
+    }
+
     pub(crate) fn put_locked(
         &self,
         writer: &mut Writer,
         writes: &[(QueueId, Option<Write>)],
         sync: bool,
     ) -> Result<(), StoreError> {
+        self.try_put(writer, writes, sync).inspect_err(|error| self.note_failed_write(error))
+    }
+
+    fn try_put(&self, writer: &mut Writer, writes: &[(QueueId, Option<Write>)], sync: bool) -> Result<(), StoreError> {
         writer.check()?;
         if writes.is_empty() {
             return Ok(());
@@ -87,12 +111,15 @@ impl Logs {
         let bytes = weight(writes) - staged;
         // Without a sync, RocksDB could store a location before its entry is on disk.
         let is_framed = sync && (writer.count_commit() && bytes <= SMALL_COMMIT || large >= MIN_COMMIT);
-        let frame = if is_framed && self.uses_segments() { self.next_frame(writer)? } else { None };
+        let uses_segments = self.uses_segments();
+        self.raise_format(writer, (is_framed || staged > 0) && uses_segments)?;
+        self.written.fetch_add((bytes + writes.len() * PER_WRITE) as u64, Relaxed);
+        let frame = if is_framed && uses_segments { self.next_frame(writer)? } else { None };
         if frame.is_some() && bytes <= SMALL_FRAME {
             self.segments.small_frames.fetch_add(1, Relaxed);
         }
         let inline = bytes - frame.map_or(0, |_| large);
-        let mut building = Building::new(self, inline + writes.len() * PER_WRITE, frame)?;
+        let mut building = Building::new(self, inline + writes.len() * PER_WRITE, frame, writer.format >= FORMAT_4)?;
         for (queue, write) in writes {
             building.add(*queue, write.as_ref())?;
         }
@@ -117,14 +144,14 @@ impl Logs {
     }
 
     fn apply(&self, writer: &mut Writer, building: Building<'_>, sync: bool) -> Result<(), StoreError> {
-        let Building { batch, changed, overwritten, frame, framed, staged, .. } = building;
+        let Building { batch, changed, overwritten, frame, framed, staged, is_format_4, .. } = building;
         // During the write, readers may only rely on entries that are there both before and after it.
         self.extents.write().extend(changed.iter().map(|(queue, change)| (*queue, change.common)));
         if let (Some(active), Some(_)) = (&mut writer.active, frame) {
             if std::mem::take(&mut writer.is_unsynced) {
                 self.sync()?;
             }
-            active.commit(&self.db, (&framed, batch), writer.unframed, self.segments.has_readers())?;
+            active.commit(&self.db, (&framed, batch), writer.unframed, self.segments.has_readers(), is_format_4)?;
             self.has_unsynced_frames.store(true, Relaxed);
         } else {
             // Read before the write: if others write at the same time, the batch only gets higher numbers.
@@ -147,15 +174,13 @@ impl Logs {
         drop(extents);
         staged.iter().for_each(|location| self.segments.seal(location.segment, location.length.into()));
         self.segments.has_changed.store(true, Relaxed);
-        if !overwritten.is_empty() {
-            self.sweeper.lock().sweep(&self.db, overwritten)?;
-        }
+        overwritten.into_iter().for_each(|part| sweeper::request(&self.sweeper, part));
         Ok(())
     }
 
     /// Copies the entries from `from` on to a file, including those that this batch has yet to write.
     fn put_aside(&self, queue: QueueId, from: Index, before: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
-        let mut file = Aside::begin(&self.aside, queue, from)?;
+        let mut file = Aside::begin(&self.data.join("aside"), queue, from)?;
         self.scan(queue, from.max(self.first(queue)), |_, entry| file.add(&entry).map(|()| true))?;
         for write in before.iter().filter(|(of, _)| *of == queue).filter_map(|(_, write)| write.as_ref()) {
             if let Write::Append { first, entries } = write {
@@ -183,16 +208,17 @@ struct Building<'a> {
     meta: &'a ColumnFamily,
     batch: WriteBatch,
     changed: FxHashMap<QueueId, Change>,
-    /// First and last key of parts in which many entries were overwritten.
-    overwritten: Vec<Part>,
+    /// The parts of logs in which many entries were overwritten.
+    overwritten: Vec<Request>,
     /// The location of the frame's next entry, if the commit has a frame.
     frame: Option<Location>,
     framed: Vec<&'a Bytes>,
     staged: Vec<Location>,
+    is_format_4: bool,
 }
 
 impl<'a> Building<'a> {
-    fn new(logs: &'a Logs, bytes: usize, frame: Option<Location>) -> Result<Self, StoreError> {
+    fn new(logs: &'a Logs, bytes: usize, frame: Option<Location>, is_format_4: bool) -> Result<Self, StoreError> {
         Ok(Self {
             logs,
             log: logs.family(LOG)?,
@@ -203,6 +229,7 @@ impl<'a> Building<'a> {
             frame,
             framed: Vec::new(),
             staged: Vec::new(),
+            is_format_4,
         })
     }
 
@@ -216,7 +243,7 @@ impl<'a> Building<'a> {
     fn add(&mut self, queue: QueueId, write: Option<&'a Write>) -> Result<(), StoreError> {
         let before = self.extent(queue);
         let Some(write) = write else {
-            self.drop_entries(queue, before);
+            self.drop_tail(queue, before);
             for kind in [EPOCH, CHECKPOINT, FIRST, RECEIVED] {
                 self.batch.delete_cf(self.meta, meta_key(queue, kind));
             }
@@ -226,11 +253,11 @@ impl<'a> Building<'a> {
         let after = before.after(queue, write)?;
         match write {
             Write::Append { first, entries } => {
-                (first.0..).zip(entries).try_for_each(|(index, entry)| self.put_entry(queue, index, entry))?;
+                (first.0..).zip(entries).for_each(|(index, entry)| self.put_entry(queue, index, entry));
             }
-            Write::Truncate { .. } => self.drop_entries(queue, Extent { first: after.next, next: before.next }),
+            Write::Truncate { .. } => self.drop_tail(queue, Extent { first: after.next, next: before.next }),
             Write::Install { checkpoint, .. } => {
-                self.drop_entries(queue, before);
+                self.drop_tail(queue, before);
                 self.batch.put_cf(self.meta, meta_key(queue, CHECKPOINT), checkpoint);
             }
             Write::Epoch(epoch) => {
@@ -242,7 +269,8 @@ impl<'a> Building<'a> {
             Write::Received(None) => self.batch.delete_cf(self.meta, meta_key(queue, RECEIVED)),
             Write::Rewrite { entries, over } => {
                 entries.iter().try_for_each(|(index, entry)| self.replace_entry(queue, *index, entry))?;
-                let part = over.map(|(first, last)| (entry_key(queue, first.0), entry_key(queue, last.0)));
+                let part =
+                    over.map(|(first, last)| Request::Overwritten(entry_key(queue, first.0), entry_key(queue, last.0)));
                 self.overwritten.extend(part);
             }
             Write::Checkpoint { checkpoint, .. } => {
@@ -257,12 +285,11 @@ impl<'a> Building<'a> {
         Ok(())
     }
 
-    fn put_entry(&mut self, queue: QueueId, index: u64, entry: &'a Bytes) -> Result<(), StoreError> {
+    fn put_entry(&mut self, queue: QueueId, index: u64, entry: &'a Bytes) {
         let segments = &self.logs.segments;
         let staged = if entry.len() >= STAGED_BYTES { segments.take_staged(entry) } else { None };
         let location = match (staged, &mut self.frame, u32::try_from(entry.len())) {
             (Some(location), ..) => {
-                crate::identity::mark_segments(&self.logs.db, &mut self.batch)?;
                 self.staged.push(location);
                 location
             }
@@ -274,21 +301,35 @@ impl<'a> Building<'a> {
             }
             _ => {
                 self.batch.put_cf(self.log, entry_key(queue, index), entry);
-                return Ok(());
+                return;
             }
         };
-        self.batch.put_cf(self.log, location_key(queue, index), location.encode());
+        let fingerprint = self.is_format_4.then(|| fingerprint(queue, Index(index), entry));
+        let location = Location { fingerprint, ..location };
+        self.batch.put_cf(self.log, location_key(queue, index), location.encode(&mut [0; _]));
         segments.usage.lock().add((queue, index), location, self.meta, &mut self.batch);
-        Ok(())
     }
 
     fn replace_entry(&mut self, queue: QueueId, index: Index, entry: &'a Bytes) -> Result<(), StoreError> {
-        if let Some(old) = self.logs.location(queue, index)? {
-            self.logs.segments.usage.lock().subtract((queue, index.0), old, self.meta, &mut self.batch);
+        match self.logs.location(queue, index) {
+            Ok(Some(old)) => {
+                self.logs.segments.usage.lock().subtract((queue, index.0), old, self.meta, &mut self.batch)
+            }
+            Err(error) if is_shortage(&error) => return Err(error),
+            // The repair of an unreadable location must succeed. The usage of its segment is only an estimate.
+            Ok(None) | Err(_) => {}
         }
         self.batch.delete_cf(self.log, entry_key(queue, index.0));
         self.batch.delete_cf(self.log, location_key(queue, index.0));
-        self.put_entry(queue, index.0, entry)
+        self.put_entry(queue, index.0, entry);
+        Ok(())
+    }
+
+    /// Drops the last entries of a log, and any later ones that damage has hidden.
+    fn drop_tail(&mut self, queue: QueueId, tail: Extent) {
+        if tail.first < tail.next {
+            self.drop_entries(queue, Extent { next: u64::MAX, ..tail });
+        }
     }
 
     fn drop_entries(&mut self, queue: QueueId, extent: Extent) {

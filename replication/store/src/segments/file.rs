@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
+use warren_replication::types::{Index, QueueId};
 
-use super::{Location, Pin, SegmentId};
-use crate::error::StoreError;
+use super::{Location, Pin, SegmentId, fingerprint};
+use crate::error::{StoreError, is_shortage};
 
 /// Writes start and end at multiples of this many bytes. Direct I/O requires it, and a torn write then cannot
 /// damage an earlier one.
@@ -185,11 +186,13 @@ pub(crate) struct SegmentReader<'a> {
     pin: Pin,
     /// The last segment, and the end of the last read in it.
     open: Option<(SegmentId, File, u64)>,
+    /// Whether damage was logged. A reader does that once.
+    has_logged: bool,
 }
 
 impl<'a> SegmentReader<'a> {
     pub(super) const fn new(directory: &'a Path, pin: Pin) -> Self {
-        Self { directory, pin, open: None }
+        Self { directory, pin, open: None, has_logged: false }
     }
 
     /// Another reader of the same segments.
@@ -197,16 +200,30 @@ impl<'a> SegmentReader<'a> {
         Self::new(self.directory, Pin::clone(&self.pin))
     }
 
-    /// An entry. It is empty if its file is missing or too short, so that it fails its checksum and is fetched from
-    /// another replica (§5.4).
-    pub(crate) fn read(&mut self, location: Location) -> Result<Bytes, StoreError> {
-        match self.try_read(location) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(Bytes::new()),
-            read => read.map_err(|error| StoreError::file(&path(self.directory, location.segment))(error)),
+    /// An entry. It is empty if it cannot be read or does not match its fingerprint, so that it fails its checksum and
+    /// is fetched from another replica (§5.4).
+    ///
+    /// # Errors
+    /// A shortage.
+    pub(crate) fn read(&mut self, queue: QueueId, index: Index, location: Location) -> Result<Bytes, StoreError> {
+        let error = match self.try_read(location) {
+            Ok(entry) if location.fingerprint.is_none_or(|known| known == fingerprint(queue, index, &entry)) => {
+                return Ok(entry);
+            }
+            Ok(_) => io::Error::other(format!("the data at offset {} is not this entry", location.offset)),
+            Err(error) => error,
+        };
+        let error = StoreError::file(&path(self.directory, location.segment))(error);
+        if is_shortage(&error) {
+            return Err(error);
         }
+        if !std::mem::replace(&mut self.has_logged, true) {
+            tracing::error!(%queue, entry = %index, %error, "cannot read an entry");
+        }
+        Ok(Bytes::new())
     }
 
-    fn try_read(&mut self, Location { segment, offset, length }: Location) -> io::Result<Bytes> {
+    fn try_read(&mut self, Location { segment, offset, length, .. }: Location) -> io::Result<Bytes> {
         let file = match self.open.take() {
             Some((open, file, _)) if open == segment => file,
             _ => File::open(path(self.directory, segment))?,

@@ -12,7 +12,8 @@
 //! ```
 //!
 //! Each use of a file has a random salt, so that nothing left from its previous use, including a message body,
-//! can pass for a frame.
+//! can pass for a frame. In storage format 4, the salt is combined with the frame's offset, so that a frame that the disk
+//! has put in the wrong place is not replayed either.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -29,7 +30,8 @@ use super::file::{self, PAGE, SegmentFile};
 use super::{LINGER, Location, SegmentId, Segments};
 use crate::database::{META, column};
 use crate::error::StoreError;
-use crate::identity::{self, synced};
+use crate::files::drop_cache;
+use crate::identity::synced;
 
 const HEADER: usize = 36;
 /// The key of the [`Tail`] in `meta`.
@@ -53,6 +55,11 @@ impl Tail {
         Ok(Some(Self { segment: SegmentId(value.get_u32()), offset: value.get_u64(), salt: value.get_u64() }))
     }
 
+    /// The salt of a frame of storage format 4 at this position.
+    const fn bound_salt(self) -> u64 {
+        self.salt ^ !self.offset
+    }
+
     fn put(self, db: &DB, batch: &mut WriteBatch) -> Result<(), StoreError> {
         let value = [&self.segment.0.to_be_bytes()[..], &self.offset.to_be_bytes(), &self.salt.to_be_bytes()].concat();
         batch.put_cf(column(db, META)?, KEY_TAIL, value);
@@ -72,7 +79,6 @@ impl Active {
     pub(crate) fn start(file: SegmentFile, db: &DB) -> Result<Self, StoreError> {
         let active = Self { file, salt: rand::random(), last_write: Instant::now() };
         let mut batch = WriteBatch::default();
-        identity::mark_segments(db, &mut batch)?;
         active.tail().put(db, &mut batch)?;
         db.write_opt(batch, &synced())?;
         Ok(active)
@@ -88,7 +94,7 @@ impl Active {
 
     /// The location of the next frame's first entry, without a length.
     pub(crate) const fn next_location(&self) -> Location {
-        Location { segment: self.file.id, offset: self.file.end + HEADER as u64, length: 0 }
+        Location { segment: self.file.id, offset: self.file.end + HEADER as u64, length: 0, fingerprint: None }
     }
 
     /// Whether the next frame should start another segment: this one is full, or is new while small frames
@@ -115,10 +121,12 @@ impl Active {
         (entries, mut batch): (&[&Bytes], WriteBatch),
         required: u64,
         cache: bool,
+        is_format_4: bool,
     ) -> Result<(), StoreError> {
         let lengths = [entries.iter().map(|entry| entry.len()).sum(), batch.data().len()].map(|length| length as u64);
         let mut header = Vec::with_capacity(HEADER);
-        [self.salt, required].into_iter().chain(lengths).for_each(|field| header.put_u64_le(field));
+        let salt = if is_format_4 { self.tail().bound_salt() } else { self.salt };
+        [salt, required].into_iter().chain(lengths).for_each(|field| header.put_u64_le(field));
         let parts = || [&header[..]].into_iter().chain(entries.iter().map(|entry| &entry[..])).chain([batch.data()]);
         let crc = checksum(parts()).to_le_bytes();
         self.file.append([&crc[..]].into_iter().chain(parts()), cache)?;
@@ -134,9 +142,10 @@ pub(crate) fn replay(directory: &Path, db: &DB) -> Result<(), StoreError> {
     let (path, found) = (file::path(directory, tail.segment), db.latest_sequence_number());
     match File::open(&path) {
         Ok(file) => {
-            // A killed process may have left a complete frame in the page cache.
-            file.sync_data().map_err(StoreError::file(&path))?;
-            while let Some(frame) = read(&file, tail).map_err(StoreError::file(&path))? {
+            drop_cache(&file).map_err(StoreError::file(&path))?;
+            while let Some(frame) = read(&file, tail.offset, |salt| salt == tail.bound_salt() || salt == tail.salt)
+                .map_err(StoreError::file(&path))?
+            {
                 // RocksDB's log is damaged, and the frame would leave a hole (§5.5).
                 if frame.required > found {
                     break;
@@ -161,28 +170,28 @@ fn checksum<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     digest.finalize() as u32
 }
 
-struct Frame {
+pub(super) struct Frame {
     required: u64,
-    batch: WriteBatch,
+    pub(super) batch: WriteBatch,
     /// The offset of the next frame.
-    end: u64,
+    pub(super) end: u64,
 }
 
-/// The frame at this position; `None` if there is none, or only a part of one.
-fn read(file: &File, at: Tail) -> io::Result<Option<Frame>> {
-    let Some(room) = file.metadata()?.len().checked_sub(at.offset + HEADER as u64) else { return Ok(None) };
+/// The frame at this offset; `None` if there is none, only a part of one, or one with another salt.
+pub(super) fn read(file: &File, offset: u64, is_salt: impl FnOnce(u64) -> bool) -> io::Result<Option<Frame>> {
+    let Some(room) = file.metadata()?.len().checked_sub(offset + HEADER as u64) else { return Ok(None) };
     let mut header = [0; HEADER];
-    file.read_exact_at(&mut header, at.offset)?;
+    file.read_exact_at(&mut header, offset)?;
     let mut fields = &header[..];
     let crc = fields.get_u32_le();
     let [salt, required, entries, batch] = std::array::from_fn(|_| fields.get_u64_le());
     let length = entries.saturating_add(batch);
-    if salt != at.salt || length > room {
+    if !is_salt(salt) || length > room {
         return Ok(None);
     }
     let mut content = vec![0; length as usize];
-    file.read_exact_at(&mut content, at.offset + HEADER as u64)?;
+    file.read_exact_at(&mut content, offset + HEADER as u64)?;
     let is_complete = checksum([&header[4..], &content]) == crc;
-    let end = (at.offset + HEADER as u64 + length).next_multiple_of(PAGE as u64);
+    let end = (offset + HEADER as u64 + length).next_multiple_of(PAGE as u64);
     Ok(is_complete.then(|| Frame { required, batch: WriteBatch::from_data(&content[entries as usize..]), end }))
 }

@@ -3,13 +3,17 @@
 //!
 //! - `frame.rs`: the format of a commit in a segment, and its replay after a crash
 //! - `file.rs`: writes and reads segment files
+//! - `location.rs`: the position of an entry, and its fingerprint
+//! - `upgrade.rs`: adds fingerprints to the locations of storage format 3
 //! - `usage.rs`: which parts of which logs a segment holds
 //! - `reclaim.rs`: the thread that frees segments
 //! - `warming.rs`: decides when that thread prepares spare segments
 
 mod file;
 mod frame;
+mod location;
 mod reclaim;
+mod upgrade;
 mod usage;
 mod warming;
 
@@ -27,6 +31,7 @@ use crate::error::StoreError;
 use file::SegmentFile;
 pub(crate) use file::SegmentReader;
 pub(crate) use frame::{Active, replay};
+pub(crate) use location::{Location, fingerprint};
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use usage::Usage;
 
@@ -49,25 +54,6 @@ const CACHE_AFTER_READ: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentId(pub(crate) u32);
 
-/// The position of an entry in a segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Location {
-    pub(crate) segment: SegmentId,
-    pub(crate) offset: u64,
-    pub(crate) length: u32,
-}
-
-impl Location {
-    pub(crate) fn encode(self) -> [u8; 16] {
-        (u128::from(self.segment.0) << 96 | u128::from(self.offset) << 32 | u128::from(self.length)).to_be_bytes()
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let bits = u128::from_be_bytes(bytes.try_into().ok()?);
-        Some(Self { segment: SegmentId((bits >> 96) as u32), offset: (bits >> 32) as u64, length: bits as u32 })
-    }
-}
-
 /// Keeps the segments readable that were in use when it was taken.
 type Pin = Arc<()>;
 
@@ -75,7 +61,9 @@ type Pin = Arc<()>;
 pub(crate) struct Segments {
     directory: PathBuf,
     /// The size at which a segment is sealed, in bytes.
-    size: u64,
+    pub(crate) size: u64,
+    /// Set while the disk is nearly full. No segment is created then, because it would take its full size at once.
+    pub(crate) is_disk_low: AtomicBool,
     files: Mutex<Files>,
     pub(crate) usage: Mutex<Usage>,
     last_read: Mutex<Option<Instant>>,
@@ -103,12 +91,13 @@ struct Files {
 
 impl Segments {
     /// Finds the files in `directory`, all of which count as sealed, and their usage in the database.
-    pub(crate) fn open(directory: &Path, size: u64, db: &DB) -> Result<Self, StoreError> {
+    pub(crate) fn open(directory: &Path, size: u64, db: &DB, is_disk_low: bool) -> Result<Self, StoreError> {
         let (sealed, usage) = (file::list(directory)?, Usage::load(db)?);
         let next = sealed.keys().copied().chain(usage.last_segment()).max().map_or(1, |last| last.0 + 1);
         Ok(Self {
             directory: directory.to_owned(),
             size,
+            is_disk_low: AtomicBool::new(is_disk_low),
             files: Mutex::new(Files { next, sealed, ..Files::default() }),
             usage: Mutex::new(usage),
             last_read: Mutex::default(),
@@ -147,7 +136,12 @@ impl Segments {
     /// Opens a spare segment, or creates one.
     pub(crate) fn allocate(&self) -> Result<SegmentFile, StoreError> {
         let spare = self.files.lock().spare.pop_back();
-        let Some((segment, _)) = spare else { return self.create(self.size) };
+        let Some((segment, _)) = spare else {
+            if self.is_disk_low.load(Relaxed) {
+                return Err(StoreError::file(&self.directory)(std::io::ErrorKind::StorageFull.into()));
+            }
+            return self.create(self.size);
+        };
         SegmentFile::reuse(&self.directory, segment).inspect_err(|_| self.discard(segment))
     }
 
@@ -192,7 +186,7 @@ impl Segments {
         let mut file = self.create(length.into())?;
         let segment = file.id;
         file.append([&entry[..]], self.has_readers()).inspect_err(|_| self.discard(segment))?;
-        self.files.lock().staged.push((entry.clone(), Location { segment, offset: 0, length }));
+        self.files.lock().staged.push((entry.clone(), Location { segment, offset: 0, length, fingerprint: None }));
         Ok(())
     }
 

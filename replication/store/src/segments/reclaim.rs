@@ -2,7 +2,7 @@
 //! long-lived entries keep a segment, they are moved to the active one.
 //!
 //! The thread also syncs RocksDB's log after commits in segments, because only that advances the sequence number by
-//! which a rollback is detected (§5.5).
+//! which a rollback is detected (§5.5), and it records the checksum of RocksDB's manifest.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,17 +16,21 @@ use rocksdb::WriteBatch;
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 
+use super::upgrade::{Frames, Placed, Upgrade};
 use super::warming::Warming;
 use super::{Location, SegmentId};
 use crate::database::META;
 use crate::error::StoreError;
 use crate::keys::Stored;
 use crate::logs::Logs;
+use crate::view::View;
 
 /// The shortest time between two passes.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Entries are moved only from a segment that has not shrunk for this long. Others are about to be released.
 const STABLE: Duration = Duration::from_secs(2);
+/// The additional time before a segment with a damaged entry is read again.
+const RETRY_DAMAGED: Duration = Duration::from_secs(60);
 /// The most segments that one pass empties by moving entries.
 const MAX_MOVES: usize = 8;
 /// The bytes that are moved per commit. Other commits wait for it.
@@ -41,7 +45,13 @@ impl Reclaimer {
     pub(crate) fn start(logs: Arc<Logs>) -> Result<Self, StoreError> {
         let (stop, stopped) = channel();
         let run = move || {
-            let mut state = State { logs: &logs, live: BTreeMap::new(), pause: INTERVAL, warming: Warming::default() };
+            let mut state = State {
+                logs: &logs,
+                live: BTreeMap::new(),
+                pause: INTERVAL,
+                warming: Warming::default(),
+                upgrade: Upgrade::Waiting,
+            };
             while stopped.recv_timeout(state.pause) == Err(RecvTimeoutError::Timeout) {
                 if let Err(error) = state.pass() {
                     tracing::warn!(%error, "cannot reclaim disk space; trying again");
@@ -76,11 +86,16 @@ struct State<'a> {
     live: BTreeMap<SegmentId, Live>,
     pause: Duration,
     warming: Warming,
+    upgrade: Upgrade,
 }
 
 impl State<'_> {
     fn pass(&mut self) -> Result<(), StoreError> {
         let (logs, began) = (self.logs, Instant::now());
+        logs.manifest.lock().update();
+        if logs.is_rolled_back() {
+            return Ok(());
+        }
         self.seal_if_unused();
         if logs.segments.has_changed.swap(false, Relaxed) {
             self.measure();
@@ -93,7 +108,7 @@ impl State<'_> {
             if self.move_entries(segment)? {
                 empty.push(segment);
             } else {
-                self.live.entry(segment).and_modify(|live| live.since = Instant::now());
+                self.live.entry(segment).and_modify(|live| live.since = Instant::now() + RETRY_DAMAGED);
             }
         }
         self.free(&empty)?;
@@ -103,18 +118,17 @@ impl State<'_> {
             logs.segments.prepare_spare()?;
         }
         logs.segments.prefers_spare.store(self.warming.reserve() > 0 && logs.segments.has_spare(), Relaxed);
+        let began = Instant::now();
+        self.upgrade.step(logs, |segment| Ok(live_entries(logs, segment)?.0))?;
+        self.pause = self.pause.max((began.elapsed() * 10).min(STABLE));
         Ok(())
-    }
-
-    fn live_runs(&self, segment: SegmentId) -> Vec<(QueueId, Range<u64>, u64)> {
-        let (usage, extents) = (self.logs.segments.usage.lock(), self.logs.extents.read());
-        usage.live(segment, |queue| extents.get(&queue).copied().unwrap_or_default()).collect()
     }
 
     /// Gives up an active segment that is idle and empty.
     fn seal_if_unused(&self) {
         let Some(mut writer) = self.logs.writer.try_lock() else { return };
-        if let Some(active) = writer.active.take_if(|active| active.is_idle() && self.live_runs(active.id()).is_empty())
+        if let Some(active) =
+            writer.active.take_if(|active| active.is_idle() && live_runs(self.logs, active.id()).is_empty())
         {
             active.seal(&self.logs.segments);
         }
@@ -123,7 +137,7 @@ impl State<'_> {
     fn measure(&mut self) {
         let (sealed, now) = (self.logs.segments.files.lock().sealed.clone(), Instant::now());
         for (segment, size) in sealed {
-            let bytes = self.live_runs(segment).iter().map(|(.., bytes)| bytes).sum();
+            let bytes = live_runs(self.logs, segment).iter().map(|(.., bytes)| bytes).sum();
             if self.live.get(&segment).is_none_or(|known| known.bytes != bytes) {
                 self.live.insert(segment, Live { bytes, size, since: now });
             }
@@ -143,25 +157,18 @@ impl State<'_> {
         sparse.into_iter().take(MAX_MOVES).map(|(_, segment)| segment).collect()
     }
 
-    /// Moves a segment's live entries. Returns false if one of them cannot be read.
+    /// Moves a segment's live entries. Returns false if one of them is damaged: that entry stays where it is, and keeps
+    /// the segment until it is repaired or released.
     fn move_entries(&self, segment: SegmentId) -> Result<bool, StoreError> {
-        let mut entries = Vec::new();
-        for (queue, indexes, _) in self.live_runs(segment) {
-            self.logs.locations(queue, indexes, |index, stored| {
-                if let Stored::At(location) = stored
-                    && location.segment == segment
-                {
-                    entries.push((queue, index, location));
-                }
-            })?;
-        }
-        entries.sort_unstable_by_key(|(queue, index, _)| (*queue, *index));
-        entries.dedup();
+        let (entries, mut is_complete) = live_entries(self.logs, segment)?;
+        let frames = Frames::read(&self.logs.segments.directory, segment, &entries)?;
         let (mut reader, mut batch, mut bytes) = (self.logs.segments.reader(), Vec::new(), 0);
-        for (queue, index, location) in entries {
-            let entry = reader.read(location)?;
+        for placed @ (queue, index, location) in entries {
+            let is_verifiable = location.fingerprint.is_some() || frames.confirm(&placed) == Some(true);
+            let entry = if is_verifiable { reader.read(queue, index, location)? } else { bytes::Bytes::new() };
             if entry.is_empty() {
-                return Ok(false);
+                is_complete = false;
+                continue;
             }
             bytes += entry.len();
             batch.push((queue, index, location, entry));
@@ -170,7 +177,7 @@ impl State<'_> {
                 bytes = 0;
             }
         }
-        self.rewrite(batch).map(|()| true)
+        self.rewrite(batch).map(|()| is_complete)
     }
 
     /// Stores entries again, unless they were replaced or released since they were read.
@@ -204,4 +211,28 @@ impl State<'_> {
         }
         Ok(())
     }
+}
+
+fn live_runs(logs: &Logs, segment: SegmentId) -> Vec<(QueueId, Range<u64>, u64)> {
+    let (usage, extents) = (logs.segments.usage.lock(), logs.extents.read());
+    usage.live(segment, |queue| extents.get(&queue).copied().unwrap_or_default()).collect()
+}
+
+/// The live entries of a segment, and whether these are certainly all. An unreadable location may refer to it too.
+fn live_entries(logs: &Logs, segment: SegmentId) -> Result<(Vec<Placed>, bool), StoreError> {
+    let runs = live_runs(logs, segment);
+    let (view, mut entries, mut is_complete) = (View::new(&logs.db), Vec::new(), true);
+    for (queue, indexes, _) in runs {
+        view.walk(queue, indexes, |index, stored| {
+            match stored {
+                Stored::At(location) if location.segment == segment => entries.push((queue, index, location)),
+                Stored::Unreadable(_) => is_complete = false,
+                Stored::At(_) | Stored::Inline(_) | Stored::Missing => {}
+            }
+            Ok(true)
+        })?;
+    }
+    entries.sort_unstable_by_key(|(queue, index, _)| (*queue, *index));
+    entries.dedup();
+    Ok((entries, is_complete))
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -10,7 +11,11 @@ use warren_replication::step::Write;
 use warren_replication::types::{Boot, Epoch, Index, QueueId};
 use warren_store::{LogStore, MemoryStore, Options, StoreError, StoredQueue, open};
 
+mod damage;
+mod mounts;
+mod opening;
 mod segments;
+mod space;
 
 type Batch = Vec<(QueueId, Option<Write>)>;
 
@@ -22,9 +27,24 @@ trait Machine {
 
 /// A database whose segments are so small that the tests fill several.
 fn start(folder: &std::path::Path) -> Arc<warren_store::Database> {
+    let store = start_in_format_3(folder);
+    store.allow_format_4();
+    store
+}
+
+fn start_in_format_3(folder: &std::path::Path) -> Arc<warren_store::Database> {
     let store = open(folder, &Options { segment_bytes: 128 << 10, ..Options::new("a") }).unwrap();
     store.allow_format_3();
     store
+}
+
+/// Waits until a condition holds.
+fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "timeout: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// An entry with this text. Depending on `size`, it belongs in RocksDB or in a segment.

@@ -12,24 +12,24 @@ use warren_store::{LogStore, Options, STAGED_BYTES, open};
 
 use crate::{Q, all, checkpoint, indices, start};
 
-const OTHER: QueueId = QueueId(8);
+pub(crate) const OTHER: QueueId = QueueId(8);
 
 /// With its frame, it takes 20 KiB.
-fn large(index: u64) -> Bytes {
+pub(crate) fn large(index: u64) -> Bytes {
     index.to_le_bytes().repeat(2_200).into()
 }
 
-fn append(queue: QueueId, index: u64, entry: Bytes) -> [(QueueId, Option<Write>); 1] {
+pub(crate) fn append(queue: QueueId, index: u64, entry: Bytes) -> [(QueueId, Option<Write>); 1] {
     [(queue, Some(Write::Append { first: Index(index), entries: vec![entry] }))]
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     files
 }
 
-fn copy(from: &Path, to: &Path, part: &str) {
+pub(crate) fn copy(from: &Path, to: &Path, part: &str) {
     fs::create_dir_all(to.join(part)).unwrap();
     for file in files(&from.join(part)) {
         fs::copy(&file, to.join(part).join(file.file_name().unwrap())).unwrap();
@@ -236,4 +236,15 @@ fn no_segment_is_written_while_a_rollback_is_possible() {
     store.commit(&append(Q, 2, large(2))).unwrap();
     assert_eq!(files(&folder.path().join("segments")).len(), 1);
     assert_eq!(all(&*store, Q), [(1, large(1)), (2, large(2))]);
+}
+
+#[test]
+fn a_misplaced_frame_is_not_replayed() {
+    let lost = after_power_loss(&[]);
+    let segment = &files(&lost.path().join("segments"))[0];
+    let mut bytes = fs::read(segment).unwrap();
+    // The fourth frame in the place of the second would leave a hole.
+    bytes.copy_within(3 * (20 << 10)..4 * (20 << 10), 20 << 10);
+    fs::write(segment, bytes).unwrap();
+    assert_eq!(indices(&*start(lost.path())), [1]);
 }

@@ -30,7 +30,7 @@ use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Clock, Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
-use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage};
+use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
 use crate::peer::{LinkEvents, LinkHandle};
 use crate::restart;
@@ -364,10 +364,15 @@ async fn watch(shard: impl Future<Output = ()> + Send + 'static, panicked: impl 
 
 /// Ends the process without running destructors, because nothing that it sends from now on could be
 /// trusted (§1, durable index). If the machine is only short of a resource, such as disk space, the
-/// program is started again and waits until there is more.
+/// program is started again and waits until there is more. It is also started again to replace a damaged table.
 fn fatal(what: &str, error: &StoreError) -> ! {
-    if is_shortage(error) {
-        tracing::error!(%error, "{what}; restarting the node, which waits until the cause is fixed");
+    let remedy = if is_shortage(error) {
+        Some("waits until the cause is fixed")
+    } else {
+        is_table_damage(error).then_some("replaces the damaged table")
+    };
+    if let Some(remedy) = remedy {
+        tracing::error!(%error, "{what}; restarting the node, which {remedy}");
         let error = restart::in_place();
         tracing::error!(%error, "cannot restart the node automatically");
     }

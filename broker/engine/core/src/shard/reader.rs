@@ -82,7 +82,7 @@ fn read(store: &dyn LogStore, request: &ReadRequest) -> Vec<Bytes> {
                 tracing::warn!(%error, queue = request.queue.0, "a read of the log is delayed");
                 std::thread::sleep(AGAIN);
             }
-            // An entry is missing or damaged. This node must stop vouching for its copy (§5.4).
+            // The store returns damaged entries as empty ones (§5.4), so this is a fault of the store itself.
             Err(error) => fatal("a read of the log failed", &error),
         }
     }

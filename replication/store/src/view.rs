@@ -1,0 +1,162 @@
+//! Reads the keys of the logs from a RocksDB snapshot. A block that RocksDB cannot read affects only the entries in it.
+//!
+//! An iterator merges all tables, so it fails at such a block even if newer values replace the block's entries. A
+//! lookup stops at the newest value, and the tables' Bloom filters keep it away from blocks that lack its key. Reads
+//! therefore use lookups where an iterator fails.
+
+use std::ops::Range;
+
+use rocksdb::{ColumnFamily, DB, ReadOptions, Snapshot};
+use warren_replication::recovery::Recovery;
+use warren_replication::types::{Epoch, Index, QueueId};
+
+use crate::database::{LOG, META, column};
+use crate::error::{StoreError, is_shortage};
+use crate::keys::{CHECKPOINT, FIRST, Stored, decode_entry, entry_key, location_key, meta_key, number};
+
+/// How many bytes RocksDB reads ahead in a log. Not more than one read asks for, since the iterator takes
+/// what was read ahead with it.
+const READ_AHEAD: usize = 256 << 10;
+/// The number of lookups after which another iterator is tried.
+const LOOKUPS: u64 = 256;
+/// No log has this many entries.
+const MAX_ENTRIES: u64 = 1 << 40;
+
+/// The database at one point in time.
+pub(crate) struct View<'a> {
+    db: &'a DB,
+    snapshot: Snapshot<'a>,
+}
+
+/// The result of a lookup, without the value.
+#[derive(PartialEq, Eq)]
+enum Presence {
+    Present,
+    Absent,
+    Unknown,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn new(db: &'a DB) -> Self {
+        Self { db, snapshot: db.snapshot() }
+    }
+
+    fn log(&self) -> Result<&'a ColumnFamily, StoreError> {
+        column(self.db, LOG)
+    }
+
+    pub(crate) fn checkpoint(&self, queue: QueueId) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.snapshot.get_cf(column(self.db, META)?, meta_key(queue, CHECKPOINT))?)
+    }
+
+    /// The first index of a log, if it ever had an entry.
+    pub(crate) fn first(&self, queue: QueueId) -> Result<Option<u64>, StoreError> {
+        let value = self.snapshot.get_cf(column(self.db, META)?, meta_key(queue, FIRST))?;
+        value.map(|value| number(queue, &value)).transpose()
+    }
+
+    /// Visits each of these indexes in order, until `visit` returns false.
+    ///
+    /// # Errors
+    /// A shortage, or the error of `visit`.
+    pub(crate) fn walk(
+        &self,
+        queue: QueueId,
+        indexes: Range<u64>,
+        mut visit: impl FnMut(Index, Stored<'_>) -> Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        let (mut next, end) = (indexes.start, indexes.end);
+        while next < end {
+            let mut options = ReadOptions::default();
+            options.set_iterate_range(entry_key(queue, next)..entry_key(queue, end));
+            options.set_readahead_size(READ_AHEAD);
+            options.fill_cache(false);
+            let mut iterator = self.snapshot.raw_iterator_cf_opt(self.log()?, options);
+            iterator.seek_to_first();
+            while let Some((index, stored)) = iterator.item().and_then(|(key, value)| decode_entry(key, value))
+                && index.0 == next
+            {
+                if !visit(index, stored)? {
+                    return Ok(());
+                }
+                next += 1;
+                iterator.next();
+            }
+            // The iterator has ended, failed, or skipped a hole. The lookups tell which.
+            for index in (next..end.min(next.saturating_add(LOOKUPS))).map(Index) {
+                if !self.look_up(queue, index.0, |stored| visit(index, stored))?? {
+                    return Ok(());
+                }
+                next += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn look_up<T>(&self, queue: QueueId, index: u64, visit: impl FnOnce(Stored<'_>) -> T) -> Result<T, StoreError> {
+        let mut failure = None;
+        for key in [&entry_key(queue, index)[..], &location_key(queue, index)] {
+            match self.snapshot.get_pinned_cf(self.log()?, key) {
+                Ok(Some(value)) => {
+                    return Ok(visit(decode_entry(key, &value).map_or(Stored::Missing, |(_, stored)| stored)));
+                }
+                Ok(None) => {}
+                Err(error) if is_shortage(&error) => return Err(error.into()),
+                Err(error) => failure = Some(error),
+            }
+        }
+        Ok(visit(failure.as_ref().map_or(Stored::Missing, Stored::Unreadable)))
+    }
+
+    fn presence(&self, queue: QueueId, index: u64) -> Result<Presence, StoreError> {
+        self.look_up(queue, index, |stored| match stored {
+            Stored::Inline(_) | Stored::At(_) => Presence::Present,
+            Stored::Missing => Presence::Absent,
+            Stored::Unreadable(_) => Presence::Unknown,
+        })
+    }
+
+    /// The index after the last entry at or above `first`. If damage hides the end, the log is reported with an
+    /// unreadable last entry, so that the replica knows that it may have lost more (§5.4).
+    pub(crate) fn end(&self, queue: QueueId, first: u64) -> Result<u64, StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(entry_key(queue, first));
+        let mut iterator = self.snapshot.raw_iterator_cf_opt(self.log()?, options);
+        iterator.seek_for_prev(entry_key(queue, u64::MAX));
+        if let Some((index, _)) = iterator.item().and_then(|(key, value)| decode_entry(key, value)) {
+            return Ok(index.0 + 1);
+        }
+        if !iterator.valid() && iterator.status().is_ok() {
+            return Ok(first);
+        }
+        // A filter's false positive makes a single absent key unknown, so its predecessors are checked too.
+        let may_exist = |index: u64| {
+            (index.saturating_sub(2).max(first)..=index)
+                .try_fold(true, |all, index| Ok(all && self.presence(queue, index)? != Presence::Absent))
+        };
+        if let Some(end) = search(first, may_exist)? {
+            return Ok(end);
+        }
+        // The table has no filter, or its filter is damaged too.
+        let readable = search(first, |index| Ok(self.presence(queue, index)? == Presence::Present))?;
+        let recovery = Recovery::new(queue, Epoch(0), self.checkpoint(queue)?.map(Into::into));
+        Ok(readable.unwrap_or(first).max(recovery.map_or(0, |recovery| recovery.first().0)) + 1)
+    }
+}
+
+/// The first index from `first` on for which `holds` is false, provided that it is false for all later ones. `None`
+/// if there is no such index.
+fn search(first: u64, holds: impl Fn(u64) -> Result<bool, StoreError>) -> Result<Option<u64>, StoreError> {
+    let (mut low, mut high, mut step) = (first, first, 1);
+    while holds(high)? {
+        if step >= MAX_ENTRIES {
+            return Ok(None);
+        }
+        (low, high, step) = (high + 1, high.saturating_add(step), step * 2);
+    }
+    while low < high {
+        let middle = low + (high - low) / 2;
+        if holds(middle)? { low = middle + 1 } else { high = middle }
+    }
+    Ok(Some(low))
+}

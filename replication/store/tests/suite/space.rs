@@ -1,0 +1,137 @@
+//! The disk space of entries in RocksDB comes back without further writes, even on a full disk.
+
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use warren_replication::step::Write;
+use warren_replication::types::{Index, QueueId};
+use warren_store::{Database, DiskSpace, LogStore, Options, is_shortage, open};
+
+use crate::mounts::{MOUNTS, mount, unshared};
+use crate::segments::files;
+use crate::{all, eventually};
+
+const MIB: u64 = 1 << 20;
+/// The entries per MiB.
+const PER_MIB: u64 = 512;
+
+fn options() -> Options {
+    Options { memtable_bytes: 4 << 20, keeps_reserve: true, ..Options::new("a") }
+}
+
+fn start(data: &Path) -> Arc<Database> {
+    let store = open(data, &options()).unwrap();
+    store.allow_format_4();
+    store
+}
+
+/// Appends this many MiB of incompressible entries to each queue, in turns.
+fn fill(store: &Database, queues: std::ops::Range<u64>, mib: u64) {
+    let noise: Vec<Bytes> = (0..64).map(|_| (0..MIB / PER_MIB).map(|_| rand::random::<u8>()).collect()).collect();
+    for first in (1..=mib * PER_MIB).step_by(noise.len()) {
+        let append = |queue| (QueueId(queue), Some(Write::Append { first: Index(first), entries: noise.clone() }));
+        store.write(&queues.clone().map(append).collect::<Vec<_>>()).unwrap();
+    }
+    store.sync().unwrap();
+}
+
+fn release(queue: u64, mib: u64) -> (QueueId, Option<Write>) {
+    (QueueId(queue), Some(Write::Checkpoint { checkpoint: "c".into(), release: Index(mib * PER_MIB) }))
+}
+
+fn table_bytes(data: &Path) -> u64 {
+    let tables = files(&data.join("db")).into_iter().filter(|file| file.extension() == Some("sst".as_ref()));
+    tables.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+}
+
+fn intact(store: &Database, queue: u64) -> u64 {
+    all(store, QueueId(queue)).iter().filter(|(_, entry)| !entry.is_empty()).count() as u64
+}
+
+/// Takes all free space, as another process might.
+fn fill_disk(file: &Path) {
+    let mut file = fs::File::options().append(true).create(true).open(file).unwrap();
+    let full = std::iter::repeat_with(|| file.write_all(&[0; 64 << 10])).find_map(Result::err);
+    assert_eq!(full.unwrap().kind(), ErrorKind::StorageFull);
+}
+
+#[test]
+fn deleted_drained_and_shortened_logs_free_their_space() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = start(folder.path());
+    fill(&store, 1..21, 2);
+    assert!(table_bytes(folder.path()) > 30 * MIB);
+    let moment = store.moment(Duration::ZERO, || {});
+    let writes = (1..20).map(|queue| match queue % 4 {
+        0 => release(queue, 1),
+        1 => release(queue, 2),
+        _ => (QueueId(queue), None),
+    });
+    store.commit(&writes.collect::<Vec<_>>()).unwrap();
+    let mut kept = 0;
+    let count = |_, entry: Bytes| {
+        kept += u64::from(!entry.is_empty());
+        true
+    };
+    moment.entries(QueueId(2), Index(1), count).unwrap();
+    assert_eq!(kept, 2 * PER_MIB);
+    drop(moment);
+    eventually("smaller tables", || table_bytes(folder.path()) < 10 * MIB);
+    assert_eq!([1, 2, 4, 20].map(|queue| intact(&store, queue)), [0, 0, PER_MIB, 2 * PER_MIB]);
+}
+
+#[test]
+fn a_full_disk_is_opened_and_drained_with_the_reserve() {
+    unshared(MOUNTS, |disk| {
+        assert!(mount(&["-t", "tmpfs", "-o", "size=128m", "tmpfs"], disk));
+        let (data, available) = (disk.join("data"), || DiskSpace::of(&disk.join("data")).unwrap().available());
+        fill(&start(&data), 1..3, 30);
+        fill_disk(&disk.join("ballast"));
+
+        let store = start(&data);
+        assert!(available() < 16 * MIB, "the reserve is not for new messages");
+        store.commit(&[release(1, 30), (QueueId(2), None)]).unwrap();
+        eventually("free space", || available() > 48 * MIB && data.join("reserve").exists());
+    });
+}
+
+/// A compaction would have to rewrite more live entries than the disk has room for.
+#[test]
+fn tables_without_live_entries_are_deleted_from_a_full_disk() {
+    unshared(MOUNTS, |disk| {
+        assert!(mount(&["-t", "tmpfs", "-o", "size=160m", "tmpfs"], disk));
+        let data = disk.join("data");
+        let store = start(&data);
+        let db = store.rocksdb();
+        let log = db.cf_handle("log").unwrap();
+        for (queue, mib) in [(1, 16), (2, 24), (3, 24)] {
+            fill(&store, queue..queue + 1, mib);
+            let keys = [queue, queue + 1].map(|queue| (u128::from(queue) << 64).to_be_bytes());
+            db.compact_range_cf(log, Some(keys[0]), Some(keys[1]));
+        }
+        fill_disk(&disk.join("ballast"));
+        store.commit(&[release(1, 15)]).unwrap();
+        eventually("smaller tables", || table_bytes(&data) < 56 * MIB);
+        drop(store);
+        let store = start(&data);
+        assert_eq!([1, 2, 3].map(|queue| intact(&store, queue)), [PER_MIB, 24 * PER_MIB, 24 * PER_MIB]);
+    });
+}
+
+#[test]
+fn a_full_disk_without_a_reserve_is_a_shortage() {
+    unshared(MOUNTS, |disk| {
+        assert!(mount(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"], disk));
+        let data = disk.join("data");
+        fill(&open(&data, &Options { keeps_reserve: false, ..options() }).unwrap(), 1..2, 1);
+        fill_disk(&disk.join("ballast"));
+        let error = open(&data, &options()).err().unwrap();
+        assert!(is_shortage(&error), "{error}");
+        fs::remove_file(disk.join("ballast")).unwrap();
+        assert_eq!(intact(&start(&data), 1), PER_MIB);
+    });
+}
