@@ -41,6 +41,24 @@ groups:
         annotations:
           summary: "A replica that may lack confirmed messages took over a queue"
           runbook: "See docs/troubleshooting.md#messages-may-be-missing-after-a-takeover"
+      - alert: WarrenLossIsSuspected
+        expr: warren_incidents{kind="suspected-loss"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} suspects that confirmed messages are lost"
+          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+      - alert: WarrenInvariantIsViolated
+        expr: warren_incidents{kind="violated-invariant"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found a violated invariant"
+          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+      - alert: WarrenDataWasSkipped
+        expr: warren_incidents{kind="skipped-data"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} skipped unreadable data"
+          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
       - alert: WarrenPublishersAreHeldBack
         expr: max by (node, alarm) (warren_node_alarm{alarm=~"memory|disk"}) == 1
         for: 1m
@@ -128,3 +146,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is falling behind the active site"
           runbook: "`warren standby status` shows the lag and any errors."
+      - alert: WarrenStandbyIsStalled
+        expr: max by (job, node) (warren_node_alarm{alarm="standby-stalled"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Standby replication is stalled on {{ $labels.node }}"
+          runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."

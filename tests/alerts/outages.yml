@@ -90,3 +90,45 @@ tests:
             exp_annotations:
               summary: The lag of consumer group slow in t keeps growing
               runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/streams.md#consumer-groups"
+
+  - name: a node has incidents until they are acknowledged
+    interval: 1m
+    input_series:
+      - {series: 'warren_incidents{instance="a", kind="suspected-loss"}', values: 0 1 1 0}
+      - {series: 'warren_incidents{instance="a", kind="violated-invariant"}', values: 0 0 1 0}
+      - {series: 'warren_incidents{instance="a", kind="skipped-data"}', values: 0 0 2 0}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: WarrenLossIsSuspected
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: suspected-loss}
+            exp_annotations:
+              summary: a suspects that confirmed messages are lost
+              runbook: &incidents "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+      - {eval_time: 1m, alertname: WarrenInvariantIsViolated, exp_alerts: []}
+      - eval_time: 2m
+        alertname: WarrenInvariantIsViolated
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: violated-invariant}
+            exp_annotations: {summary: a found a violated invariant, runbook: *incidents}
+      - eval_time: 2m
+        alertname: WarrenDataWasSkipped
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: skipped-data}
+            exp_annotations: {summary: a skipped unreadable data, runbook: *incidents}
+      - {eval_time: 3m, alertname: WarrenLossIsSuspected, exp_alerts: []}
+
+  - name: two nodes report that a standby node is stalled
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="b", alarm="standby-stalled"}', values: 1 1 1 stale}
+      - {series: 'warren_node_alarm{job="warren", instance="b", node="b", alarm="standby-stalled"}', values: 1 1 1 stale}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: WarrenStandbyIsStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: warren, node: b}
+            exp_annotations:
+              summary: Standby replication is stalled on b
+              runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
+      - {eval_time: 4m, alertname: WarrenStandbyIsStalled, exp_alerts: []}

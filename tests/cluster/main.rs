@@ -12,6 +12,7 @@ mod durability;
 mod elastic;
 mod forming;
 mod guards;
+mod incidents;
 mod lost_majority;
 mod operating;
 mod policies;

@@ -673,6 +673,7 @@ test('names and messages are never interpreted as markup', async () => {
     'policies',
     'links',
     'timeline',
+    'incidents',
     `message?id=${name}`,
     `nothing/${name}`,
   ];
@@ -800,6 +801,7 @@ test('every view is accessible, fits a phone and has correct plurals, in both th
     'drills',
     'links',
     'timeline',
+    'incidents',
     'message',
     'policies',
     'users',

@@ -2,8 +2,8 @@
 //! takes in the other nodes' alarms. An alarm on one live node holds back the publishers of all
 //! nodes, since their messages go everywhere. It clears automatically. Only reading from publishing
 //! connections stops: mirrors, consumers and acknowledgements continue, as the alarm could not clear
-//! otherwise. (`lag.rs`, `files.rs` and the watcher of the policy file have alarms that are
-//! reported with these, but do not hold back publishers.)
+//! otherwise. (`lag.rs`, `file_limit.rs`, `incidents.rs`, the standby service and the watcher of the policy
+//! file have alarms that are reported with these, but do not hold back publishers.)
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(super) async fn watch(
     membership: Membership,
     limits: AlarmConfig,
     data: PathBuf,
-    others: [watch::Receiver<Option<String>>; 4],
+    others: [watch::Receiver<Option<String>>; 6],
     blocked: watch::Sender<Option<Arc<str>>>,
     measured: watch::Sender<Resources>,
 ) {

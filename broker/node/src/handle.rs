@@ -15,6 +15,7 @@ use warren_broker::backup::{self, Wanted};
 use warren_broker::counters::{Counters, ExchangeStats};
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
+use warren_broker::incidents::Incidents;
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
@@ -60,6 +61,7 @@ pub(super) struct Node {
     pub(super) routes: Arc<Routes>,
     pub(super) direct: Arc<Direct>,
     pub(super) events: Arc<Events>,
+    pub(super) incidents: Incidents,
     /// The shovels and federation links that run here.
     pub(super) remote: Arc<warren_links::Links>,
     pub(super) passwords: Passwords,
@@ -203,6 +205,10 @@ impl Broker for Node {
 
     fn events(&self) -> &Events {
         &self.events
+    }
+
+    fn incidents(&self) -> &Incidents {
+        &self.incidents
     }
 
     fn blocked(&self) -> watch::Receiver<Option<Arc<str>>> {

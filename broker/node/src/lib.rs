@@ -9,7 +9,7 @@
 //! - `data_directory.rs` opens the data directory; `settings.rs` turns the configuration into the parts'
 //!   settings; `rules.rs` compiles queues' rules
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
-//!   open files
+//!   open files, and `incidents.rs` the unacknowledged incidents
 //! - `protocols.rs` binds and starts the listeners of the optional protocols
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
@@ -22,6 +22,7 @@ mod events;
 mod file_limit;
 mod first_start;
 mod handle;
+mod incidents;
 mod lag;
 mod log;
 mod protocols;
@@ -47,6 +48,7 @@ use warren_amqp10_server::Amqp10Server;
 use warren_broker::descriptors::{self, Shares};
 use warren_broker::direct::Direct;
 use warren_broker::events::Events;
+use warren_broker::incidents::Incidents;
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::{LinkConfig, Links};
 use warren_broker::ports::{Broker, QueueAccess, Routing};
@@ -211,6 +213,7 @@ async fn serve(
     let (transfers, moves) = mpsc::unbounded_channel();
     let (events, told) = Events::new();
     let events = Arc::new(events);
+    let incidents = Incidents::load(&config.node.data);
     let shards = Shards::start(ShardsConfig {
         me: membership.process(),
         count: settings::shards(&config),
@@ -218,6 +221,7 @@ async fn serve(
         store: database.clone(),
         catalog: Arc::new(Proposals::new(membership.clone(), Arc::clone(&events))),
         transfers,
+        incidents: incidents.clone(),
     })?;
     let routes = Arc::new(Routes::of_node(membership.process().node));
     let (blocked, is_blocked) = watch::channel(None);
@@ -232,6 +236,7 @@ async fn serve(
         routes: Arc::clone(&routes),
         direct: Arc::new(Direct::new(membership.process().node)),
         events: Arc::clone(&events),
+        incidents: incidents.clone(),
         remote: Arc::default(),
         passwords: Passwords::new(config.kafka.offers_scram()),
         tokens: tokens.clone(),
@@ -254,11 +259,14 @@ async fn serve(
     let amqp = Amqp10Server::handler(&registry, settings::amqp10(config), amqp);
     let client_layer = Clients::new(Arc::clone(&node) as Arc<dyn Broker>, registry, client_settings);
     let tasks = Tasks::default();
+    let (raise, has_incidents) = watch::channel(incidents::alarm(&incidents));
+    tasks.spawn(incidents::watch(incidents.clone(), membership.clone(), raise));
+    let (stall, is_stalled) = watch::channel(None);
     let mqtt = services::mqtt(&node, Arc::clone(&client_layer));
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
     let api = warren_http::Server::new(
-        services::start(&node, Arc::clone(&client_layer), mqtt.clone(), &tasks),
+        services::start(&node, Arc::clone(&client_layer), mqtt.clone(), stall, &tasks),
         settings::http(config, &database),
         trust.clone(),
     );
@@ -324,7 +332,7 @@ async fn serve(
         membership.clone(),
         config.alarms.clone(),
         data,
-        [lagging, policy_file, files, unguarded],
+        [has_incidents, is_stalled, lagging, policy_file, files, unguarded],
         blocked,
         measured,
     ));
@@ -419,6 +427,9 @@ async fn serve(
     }
     membership.end().await;
     shards.stop().await;
+    if let Err(error) = incidents.save() {
+        error!(%error, "cannot store the node's incidents");
+    }
     // Nothing else runs in this process that closing the database could delay.
     if let Err(error) = database.close() {
         error!(%error, "cannot flush the store to disk");

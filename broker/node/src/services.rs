@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use warren_backup::Backups;
 use warren_clients::Clients;
 use warren_http::Services;
@@ -21,8 +22,8 @@ pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
     MqttState::new(node.clone(), clients, settings, has_lease)
 }
 
-/// Creates the services, and starts their background work in `tasks`.
-pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, mqtt: MqttState, tasks: &Tasks) -> Services {
+/// Creates the services, and starts their background work in `tasks`. `stall` receives the alarm of a stalled standby.
+pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, mqtt: MqttState, stall: watch::Sender<Option<String>>, tasks: &Tasks) -> Services {
     let shards = Arc::new(node.shards.clone());
     let metrics =
         Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)).with_mqtt(mqtt.clone()));
@@ -33,7 +34,7 @@ pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, mqtt: MqttState, ta
     });
     tasks.spawn({
         let standby = standby.clone();
-        async move { standby.run().await }
+        async move { tokio::join!(standby.run(), standby.watch_for_stalls(stall)).0 }
     });
     Services {
         cluster: node.clone(),

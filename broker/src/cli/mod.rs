@@ -14,6 +14,7 @@ mod drill;
 mod error;
 mod federation;
 mod groups;
+mod incidents;
 mod init;
 mod limit;
 mod list;
@@ -78,6 +79,8 @@ enum Command {
     Cluster(cluster::Args),
     /// Show the cluster's nodes, the catalog leader, alarms, and how evenly queues are spread.
     Status(status::Args),
+    /// List and acknowledge integrity incidents: suspected loss, violated invariants and skipped data.
+    Incidents(incidents::Args),
     /// Show queues with their leader, mirrors, state, messages and rates, or manage them.
     Queues(queues::Args),
     /// List connections, channels, consumers, exchanges or bindings.
@@ -186,6 +189,7 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
         Command::Server(args) => server::run(args),
         Command::Cluster(args) => cluster::run(args),
         Command::Status(args) => status::run(args),
+        Command::Incidents(args) => incidents::run(args),
         Command::Queues(args) => queues::run(args),
         Command::List(args) => list::run(args),
         Command::SuperStreams(args) => super_streams::run(args),

@@ -14,8 +14,9 @@ use super::{CliError, decommission, output, rebalance};
 pub(super) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Exit with status 1 if the cluster is degraded: a node is down or has an alarm, a queue is down, has a replica
-    /// out of sync or has an unacknowledged unclean takeover, or a shovel or federation link cannot connect.
+    /// Exit with status 1 if the cluster is degraded: a node is down, has an alarm or has an unacknowledged incident; a
+    /// queue is down, has a damaged or out-of-sync replica, or has an unacknowledged unclean takeover; a standby is
+    /// stalled; or a shovel or federation link cannot connect.
     #[arg(long)]
     strict: bool,
 }
@@ -48,6 +49,9 @@ struct DegradedQueues {
     short: Count,
     behind: Count,
     unclean: Count,
+    /// Absent in earlier releases.
+    #[serde(default)]
+    damaged: Count,
 }
 
 #[derive(Default, Deserialize)]
@@ -115,6 +119,7 @@ fn problems(view: &ClusterView, Degraded { queues, links }: &Degraded) -> Vec<St
         (queues.short.count, "queue", "below min-in-sync"),
         (queues.behind.count, "queue", "with a replica out of sync"),
         (queues.unclean.count, "queue", "with an unacknowledged unclean takeover"),
+        (queues.damaged.count, "queue", "with a damaged replica"),
         (links.len(), "link", "unable to connect"),
     ] {
         if count > 0 {

@@ -15,7 +15,8 @@ const DEFAULT_PRIORITY: u8 = 4;
 /// The bytes of a message that one step of a selector searches or converts.
 const BYTES_PER_STEP: usize = 4;
 
-/// Whether a message matches, or any message of a batch. `now` is in milliseconds since 1970.
+/// Whether a message matches, or any message of a batch. `now` is in milliseconds since 1970. An unreadable batch
+/// matches, so that it reaches the consumer's node, which reports it.
 #[must_use]
 pub fn matches(selector: &Selector, message: &Message, now: u64) -> bool {
     evaluate(selector, message, now, &mut 0)
@@ -34,7 +35,7 @@ pub fn evaluate(selector: &Selector, message: &Message, now: u64, steps: &mut us
         selector.evaluate(&values, now, steps)
     };
     match message.envelope.format() {
-        _ if message.envelope.is_batch() => batch::split(message).is_ok_and(|all| {
+        _ if message.envelope.is_batch() => batch::split(message).ok().is_none_or(|all| {
             *steps += all.iter().map(|(_, message)| message.weight()).sum::<usize>() / BYTES_PER_STEP;
             all.iter().any(|(_, message)| evaluate(selector, message, now, steps))
         }),

@@ -47,6 +47,7 @@ pub struct FakeBroker {
     tokens: Tokens,
     elsewhere: Mutex<Usage>,
     events: warren_broker::events::Events,
+    incidents: warren_broker::incidents::Incidents,
 }
 
 #[derive(Default)]
@@ -85,6 +86,7 @@ impl FakeBroker {
             tokens: tokens::verifier(),
             elsewhere: Mutex::default(),
             events: warren_broker::events::Events::new().0,
+            incidents: Default::default(),
         });
         let cheap = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::new(8, 1, 1, None).unwrap());
         let salt = SaltString::encode_b64(b"a salt of some length").unwrap();
@@ -427,6 +429,10 @@ impl Broker for FakeBroker {
 
     fn events(&self) -> &warren_broker::events::Events {
         &self.events
+    }
+
+    fn incidents(&self) -> &warren_broker::incidents::Incidents {
+        &self.incidents
     }
 
     fn cluster_number(&self) -> u64 {

@@ -4,7 +4,8 @@
 //!
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
 //!   `local_channel.rs`: a channel for the broker's own transfers
-//! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms
+//! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms;
+//!   `incidents.rs`: the record of suspected loss, violated invariants and skipped data
 //! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
 //!   `chain.rs`: logins through configured backends; `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
 //! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
@@ -42,6 +43,7 @@ mod first_death;
 pub mod hashes;
 pub mod history;
 pub mod identity;
+pub mod incidents;
 pub mod local_channel;
 pub mod mqtt;
 pub mod operations;

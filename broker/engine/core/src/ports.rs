@@ -19,6 +19,7 @@ use warren_shard::step::{Local, ToChannel};
 use crate::counters::ExchangeStats;
 use crate::direct::Direct;
 use crate::events;
+use crate::incidents::Incidents;
 use crate::mqtt::{Audience, Subscribers};
 use crate::passwords::Passwords;
 
@@ -112,6 +113,9 @@ pub trait Broker: QueueAccess {
 
     /// Publishes events about what happens on this node.
     fn events(&self) -> &events::Events;
+
+    /// The record of this node's integrity incidents.
+    fn incidents(&self) -> &Incidents;
 
     /// The reason why an alarm blocks publishers on all nodes, if one does.
     fn blocked(&self) -> watch::Receiver<Option<Arc<str>>>;

@@ -1,5 +1,6 @@
 //! What goes into a shard and what comes out of one turn of it.
 
+mod alarm;
 mod channel;
 mod status;
 mod transfer;
@@ -19,6 +20,7 @@ use warren_replication::types::{
 };
 
 use crate::standby::Update;
+pub use alarm::{AlarmKind, IncidentKind};
 pub use channel::{Local, ToChannel};
 pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
@@ -277,6 +279,6 @@ pub struct Effects {
     pub leased: bool,
     /// What happened to messages of traced queues.
     pub traces: Vec<(QueueId, Trace)>,
-    /// Broken promises and other things that an operator has to know.
-    pub alarms: Vec<(QueueId, String)>,
+    /// Findings that an operator has to know about, each with its description.
+    pub alarms: Vec<(QueueId, AlarmKind, String)>,
 }

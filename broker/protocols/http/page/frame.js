@@ -39,6 +39,7 @@ const menu = () => [
       ['Nodes', 'cluster', ['node']],
       ['Links and sites', 'links', []],
       ['Timeline', 'timeline', [], may.watch()],
+      ['Incidents', 'incidents', [], may.watch()],
       ['Drills', 'drills', ['drill'], may.watch()],
     ],
   ],

@@ -37,6 +37,7 @@ const VIEWS = {
   cluster: 'cluster',
   node: 'node',
   timeline: 'timeline',
+  incidents: 'incidents',
   message: 'message',
   drills: 'drills',
   drill: 'drill',

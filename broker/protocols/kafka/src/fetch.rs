@@ -190,7 +190,10 @@ impl Fetching {
                 return;
             }
             let timestamp = stored.timestamp().cast_signed();
-            cursor.served.push(stored.offset.0, timestamp, stored.message, &mut self.scratch);
+            let pushed = cursor.served.push(stored.offset.0, timestamp, stored.message, &mut self.scratch);
+            if let (Err(error), Some(stream)) = (pushed, &cursor.stream) {
+                stream.report_skipped(stored.offset, "a Kafka fetch", error);
+            }
             self.size += cursor.served.size() - before;
         }
         cursor.is_full |= cursor.served.size() >= cursor.max_bytes;

@@ -4,10 +4,9 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use tracing::warn;
 use warren_clients::streams::Stored;
 use warren_convert::{amqp10, batch};
-use warren_message::{Envelope, Format, Message};
+use warren_message::{Envelope, Format, Malformed, Message};
 use warren_replication::types::Offset;
 use warren_stream::entry::MESSAGE_HEADER;
 use warren_stream::{ChunkHeader, ChunkPart, Output};
@@ -41,15 +40,17 @@ impl Chunks {
     }
 
     /// Writes the next chunk, if there is one. A chunk's messages have consecutive offsets and the same time, and its
-    /// entries exceed `max_bytes` only if it consists of one stored message.
+    /// entries exceed `max_bytes` only if it consists of one stored message. `skipped` is called for each unreadable
+    /// batch.
     pub(crate) fn deliver(
         &mut self,
         out: &mut Output,
         subscription: u8,
         committed: Option<u64>,
         max_bytes: usize,
+        skipped: impl Fn(Offset, Malformed),
     ) -> Option<ChunkHeader> {
-        self.split_first();
+        self.split_first(skipped);
         let &Stored { offset, time, .. } = self.messages.front()?;
         let (mut count, mut total, mut bytes, mut next) = (0, 0, 0, offset);
         for stored in &mut self.messages {
@@ -78,10 +79,10 @@ impl Chunks {
     }
 
     /// Replaces a leading batch of another protocol by its messages. Only one batch is decompressed at a time.
-    fn split_first(&mut self) {
+    fn split_first(&mut self, skipped: impl Fn(Offset, Malformed)) {
         let is_foreign_batch = |stored: &mut Stored| !is_native(&stored.message) && is_batch(&stored.message);
         while let Some(Stored { offset, time, message }) = self.messages.pop_front_if(is_foreign_batch) {
-            let parts = batch::split(&message).inspect_err(|error| warn!(offset = offset.0, %error, "skipped a batch"));
+            let parts = batch::split(&message).map_err(|error| skipped(offset, error));
             for (delta, message) in parts.unwrap_or_default().into_iter().rev() {
                 self.messages.push_front(Stored { offset: Offset(offset.0 + u64::from(delta)), time, message });
             }
@@ -114,7 +115,7 @@ mod tests {
         let stored = |(offset, time)| Stored { offset: Offset(offset), time, message: message.clone() };
         let (mut chunks, mut out) = (Chunks::default(), Output::default());
         chunks.fill([(0, 1), (1, 1), (3, 1), (4, 2), (5, 2), (6, 2), (7, 2)].map(stored).into());
-        let headers = std::iter::from_fn(|| chunks.deliver(&mut out, 0, None, 30));
+        let headers = std::iter::from_fn(|| chunks.deliver(&mut out, 0, None, 30, |_, _| ()));
         let found: Vec<_> = headers.map(|header| (header.first_offset, header.entries, header.timestamp)).collect();
         assert_eq!(found, [(0, 2, 1), (3, 1, 1), (4, 3, 2), (7, 1, 2)]);
     }

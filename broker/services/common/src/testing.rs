@@ -38,6 +38,7 @@ pub struct FakeCluster {
     direct: Direct,
     exchange_stats: Arc<ExchangeStats>,
     events: warren_broker::events::Events,
+    incidents: warren_broker::incidents::Incidents,
 }
 
 /// The cluster's only process.
@@ -86,6 +87,7 @@ impl FakeCluster {
             direct: Direct::new(NodeId(1)),
             exchange_stats: Arc::default(),
             events: warren_broker::events::Events::new().0,
+            incidents: Default::default(),
         };
         fake.agree(&Command::Register {
             name: "here".to_owned(),
@@ -187,6 +189,10 @@ impl Broker for FakeCluster {
 
     fn events(&self) -> &warren_broker::events::Events {
         &self.events
+    }
+
+    fn incidents(&self) -> &warren_broker::incidents::Incidents {
+        &self.incidents
     }
 
     fn blocked(&self) -> watch::Receiver<Option<Arc<str>>> {

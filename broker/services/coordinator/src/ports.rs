@@ -107,4 +107,7 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// The unfinished transactions in the stream.
     fn open_transactions(&self, stream: QueueId) -> Pending<Vec<OpenTransaction>>;
+
+    /// Reports that a record of a coordinator stream cannot be decoded.
+    fn report_unreadable(&self, stream: QueueId, text: String);
 }

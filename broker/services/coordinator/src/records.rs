@@ -19,17 +19,21 @@ const FORMAT: u8 = 1;
 pub(crate) trait Record: Serialize + DeserializeOwned {
     /// The first byte of its name.
     const KIND: u8;
+    /// What its ID names, for messages.
+    const NOUN: &str;
     /// The error at the limit of the table.
     const FULL: ErrorCode;
 }
 
 impl Record for Group {
     const KIND: u8 = b'g';
+    const NOUN: &str = "group";
     const FULL: ErrorCode = ErrorCode::GROUP_MAX_SIZE_REACHED;
 }
 
 impl Record for Transaction {
     const KIND: u8 = b't';
+    const NOUN: &str = "transactional ID";
     const FULL: ErrorCode = ErrorCode::POLICY_VIOLATION;
 }
 
@@ -51,7 +55,7 @@ pub(crate) struct Records<'a> {
 #[must_use]
 pub fn stored_group(name: &[u8], metadata: &[u8]) -> Option<GroupSummary> {
     let id = id_of::<Group>(name)?;
-    Some(decode::<Group>(id, metadata).ok()?.summary(id))
+    Some(decode::<Group>(metadata)?.summary(id))
 }
 
 fn name_of<T: Record>(id: &str) -> Bytes {
@@ -62,15 +66,8 @@ fn id_of<T: Record>(name: &[u8]) -> Option<&str> {
     std::str::from_utf8(name.strip_prefix(&[T::KIND])?).ok()
 }
 
-fn decode<T: Record>(id: &str, bytes: &[u8]) -> Result<T, ErrorCode> {
-    bytes.strip_prefix(&[FORMAT]).and_then(|bytes| postcard::from_bytes(bytes).ok()).ok_or_else(|| {
-        tracing::error!(id, kind = %char::from(T::KIND), "cannot decode a record of the Kafka coordinator");
-        ErrorCode::UNKNOWN_SERVER_ERROR
-    })
-}
-
-fn stored<T: Record>(id: &str, position: &Position) -> Result<Stored<T>, ErrorCode> {
-    Ok(Stored { state: decode(id, &position.metadata)?, version: position.offset, time: position.time })
+fn decode<T: Record>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
 }
 
 /// Clients react to any failure of the coordinator stream by finding the coordinator again.
@@ -79,9 +76,18 @@ const fn unavailable(_: Failure) -> ErrorCode {
 }
 
 impl Records<'_> {
+    fn stored<T: Record>(self, id: &str, position: &Position) -> Result<Stored<T>, ErrorCode> {
+        let Some(state) = decode(&position.metadata) else {
+            let text = format!("the Kafka coordinator cannot decode the record of {} '{id}'", T::NOUN);
+            self.cluster.report_unreadable(self.stream, text);
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+        };
+        Ok(Stored { state, version: position.offset, time: position.time })
+    }
+
     pub(crate) async fn read<T: Record>(self, id: &str) -> Result<Option<Stored<T>>, ErrorCode> {
         let found = self.cluster.position(self.stream, name_of::<T>(id)).await.map_err(unavailable)?;
-        found.map(|position| stored(id, &position)).transpose()
+        found.map(|position| self.stored(id, &position)).transpose()
     }
 
     pub(crate) async fn version<T: Record>(self, id: &str) -> Result<Option<u64>, ErrorCode> {
@@ -93,7 +99,7 @@ impl Records<'_> {
     pub(crate) async fn list<T: Record>(self) -> Result<Vec<(String, Stored<T>)>, ErrorCode> {
         let all = self.cluster.positions(self.stream, name_of::<T>("")).await.map_err(unavailable)?;
         let of_kind = all.iter().filter_map(|(name, position)| Some((id_of::<T>(name)?, position)));
-        Ok(of_kind.filter_map(|(id, position)| Some((id.to_owned(), stored(id, position).ok()?))).collect())
+        Ok(of_kind.filter_map(|(id, position)| Some((id.to_owned(), self.stored(id, position).ok()?))).collect())
     }
 
     /// Replaces the record of the `expected` version, or creates one. Returns the new version, or `None` if the

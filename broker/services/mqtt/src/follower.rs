@@ -158,10 +158,13 @@ impl Follower {
         }
     }
 
-    /// The records with their offsets and times.
+    /// The records with their offsets and times. Unreadable records are reported as incidents.
     fn decode(&self, messages: &[Stored]) -> Vec<(u64, u64, Record)> {
         let decode = |stored: &Stored| {
-            let (lineage, record) = Record::decode(&stored.message)?;
+            let Some((lineage, record)) = Record::decode(&stored.message).filter(|(_, record)| record.is_valid()) else {
+                self.stream.report_skipped(stored.offset, "the loader of MQTT's state", "the record cannot be decoded");
+                return None;
+            };
             if lineage != self.owner.lineage {
                 self.imported_at.fetch_max(stored.time, SeqCst);
             }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_amqp::{FieldTable, PropertiesBuilder, Value, encoded_header};
 use warren_broker::authorization::Principal;
 use warren_convert::mqtt::Publication;
+use warren_convert::mqtt::Publication;
 use warren_message::{Envelope, Message, Producer};
 use warren_replication::types::Process;
 
@@ -158,6 +159,14 @@ impl Record {
         let mut envelope = Envelope::default();
         envelope.annotations.sender.producer = producer;
         Message { envelope: envelope.encode(), properties, body, ..Message::default() }
+    }
+
+    /// Whether the publication that the record retains, if any, can be parsed.
+    pub(crate) fn is_valid(&self) -> bool {
+        match self {
+            Self::Retained(_, encoded) | Self::Expiring(_, encoded) => Publication::parse(encoded).is_some(),
+            _ => true,
+        }
     }
 
     /// The inverse of [`Self::encode`]; `None` for a record of a later version. The result shares no memory with the

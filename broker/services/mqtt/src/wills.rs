@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::warn;
 use warren_broker::authorization::Principal;
+use warren_broker::incidents::IncidentKind;
 use warren_broker::local_channel::Outcome;
 use warren_broker::operations::Access;
 use warren_catalog::Verb;
@@ -90,7 +91,11 @@ fn sender(follower: &Follower, will: &DueWill) -> Sender {
 /// Checks the user's current permissions, and returns the encoded will with its expiry counting from now.
 async fn authorize(follower: &Follower, client_id: &str, due: &DueWill) -> Result<Bytes, StateError> {
     let (broker, exchange) = (&follower.node.broker, &follower.node.settings.exchange);
-    let invalid = || StateError::Invalid("the stored will is unreadable".to_owned());
+    let invalid = || {
+        let text = format_args!("dropped the unreadable will of MQTT client '{client_id}'");
+        broker.incidents().report(IncidentKind::SkippedData, follower.stream_id(), text);
+        StateError::Invalid("the stored will is unreadable".to_owned())
+    };
     let publication = Publication::parse(&due.will.publication).ok_or_else(invalid)?;
     let stored = Principal::User(serde_json::from_slice(&due.will.identity).map_err(|_| invalid())?);
     let Principal::User(identity) = stored.for_link(&broker.catalog(), broker.backends()) else {

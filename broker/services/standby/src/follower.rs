@@ -1,5 +1,6 @@
 //! The standby's part: each node updates the copies that it leads.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -34,11 +35,13 @@ pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, S
     leftovers::clear(pair, left).await?;
     let start = copies.partition_point(|id| id.0 < *first);
     copies.rotate_left(start);
-    let mut round = Round { pair, comparison: Comparison::default(), served: None, has_more: false };
+    let behind = copies.iter().map(|queue| (*queue, None)).collect();
+    let mut round = Round { pair, behind, comparison: Comparison::default(), served: None, has_more: false };
     for page in copies.chunks(PAGE) {
         round.page(page).await?;
     }
-    let Round { mut comparison, served, has_more, .. } = round;
+    let Round { mut comparison, behind, served, has_more, .. } = round;
+    service.progress.stall.lock().compared(Instant::now(), behind);
     comparison.lag.unknown = copies.len() as u64 - comparison.compared;
     service.progress.compared(begun, comparison);
     *first = served.map_or(*first, |queue| queue.0 + 1);
@@ -48,6 +51,8 @@ pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, S
 struct Round<'a> {
     pair: Pair<'a>,
     comparison: Comparison,
+    /// The queues that lack messages or were not compared; see [`crate::stall::Behind`].
+    behind: HashMap<QueueId, Option<u64>>,
     /// The first queue that got messages.
     served: Option<QueueId>,
     /// Whether some queue lacks more than it got.
@@ -114,6 +119,10 @@ impl Round<'_> {
             missing = missing.saturating_add(live.end.saturating_sub(live.start.max(own.next)));
             settled.remove(live);
         }
+        match missing {
+            0 => self.behind.remove(&queue),
+            _ => self.behind.insert(queue, Some(own.next)),
+        };
         let Comparison { lag, compared, level } = &mut self.comparison;
         *compared += 1;
         lag.messages = lag.messages.saturating_add(missing);

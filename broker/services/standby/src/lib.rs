@@ -5,7 +5,8 @@
 //! - `source.rs`: the active site compares its queues with the copies; `follower.rs`: the standby updates them
 //! - `definitions.rs`: the same for everything but messages
 //! - `leftovers.rs`: queues that a site had before it became a standby
-//! - `progress.rs`: the standby's lag; `remote.rs`: requests to the other site; `tasks.rs`: the polling loops
+//! - `progress.rs`: the standby's lag; `stall.rs`: its alarm
+//! - `remote.rs`: requests to the other site; `tasks.rs`: the polling loops
 
 mod definitions;
 mod error;
@@ -18,6 +19,7 @@ mod report;
 mod site;
 mod snapshot;
 mod source;
+mod stall;
 mod switching;
 mod tasks;
 

@@ -1,9 +1,10 @@
 //! The lag of a standby. Each node measures it for the queues that it leads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use warren_http_client::model::{Role, SiteName, StandbyLag, StandbyView};
 use warren_service::globals;
 
@@ -12,6 +13,10 @@ use crate::error::StandbyError;
 use crate::ports::Peers;
 use crate::report::{Comparison, Report};
 use crate::site::Site;
+use crate::stall::Stall;
+
+/// How often a node checks for a stall.
+const STALL_CHECK: Duration = Duration::from_secs(1);
 
 /// A periodic task of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +33,7 @@ pub(crate) struct Progress {
     /// The last comparison, and when it began.
     last: Mutex<Option<(Instant, Comparison)>>,
     problems: Mutex<BTreeMap<Task, String>>,
+    pub(crate) stall: Mutex<Stall>,
 }
 
 impl Progress {
@@ -70,6 +76,22 @@ pub(crate) async fn overall(service: &Standby, peers: &dyn Peers) -> Overall {
 }
 
 impl Standby {
+    /// Sets `alarm` while this site is a standby and this node's replication is stalled, until the task is dropped.
+    pub async fn watch_for_stalls(&self, alarm: watch::Sender<Option<String>>) {
+        loop {
+            let is_standby = Site::of(&self.cluster.catalog()).role == Role::Standby;
+            let is_failing = self.progress.problems.lock().contains_key(&Task::Site);
+            let why = if is_standby {
+                self.progress.stall.lock().check(Instant::now(), is_failing)
+            } else {
+                *self.progress.stall.lock() = Stall::default();
+                None
+            };
+            alarm.send_replace(why.map(|why| format!("standby-stalled: {why} (see `warren standby status`)")));
+            tokio::time::sleep(STALL_CHECK).await;
+        }
+    }
+
     /// This node's progress.
     #[must_use]
     pub fn report(&self) -> Report {

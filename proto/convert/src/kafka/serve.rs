@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use warren_kafka::Records;
 use warren_kafka::batch::{Batch, Builder};
 use warren_kafka::compression::Compression;
-use warren_message::{Format, Message};
+use warren_message::{Format, Malformed, Message};
 
 use super::record;
 use crate::{amqp091, batch};
@@ -39,21 +39,24 @@ impl Served {
         self.size + self.open.as_ref().map_or(0, |(_, builder)| builder.size())
     }
 
-    /// Adds the next message of the stream. `timestamp` is for messages of other formats, in milliseconds since 1970. A
-    /// message that cannot be read is left out, because it would block the consumer.
-    pub fn push(&mut self, offset: u64, timestamp: i64, message: Message, scratch: &mut BytesMut) {
+    /// Adds the next message of the stream. `timestamp` is for messages of other formats, in milliseconds since 1970.
+    ///
+    /// # Errors
+    /// The message is a batch that cannot be read. It is left out, because it would block the consumer.
+    pub fn push(&mut self, offset: u64, timestamp: i64, message: Message, scratch: &mut BytesMut) -> Result<(), Malformed> {
         if message.envelope.format() == Format::KAFKA_BATCH {
-            let Ok(batch) = Batch::parse(message.body) else { return };
+            let batch = Batch::parse(message.body).map_err(super::malformed)?;
             self.close();
             self.size += batch.as_bytes().len();
             self.records.0.extend(batch.at_offset(offset.cast_signed(), scratch));
         } else if message.envelope.is_batch() {
-            for (delta, single) in batch::split(&message).unwrap_or_default() {
+            for (delta, single) in batch::split(&message)? {
                 self.convert(offset + u64::from(delta), timestamp, single);
             }
         } else {
             self.convert(offset, timestamp, message);
         }
+        Ok(())
     }
 
     fn convert(&mut self, offset: u64, timestamp: i64, message: Message) {

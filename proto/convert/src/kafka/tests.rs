@@ -29,7 +29,7 @@ fn read(records: &Records) -> Vec<Seen> {
 
 fn serve(messages: impl IntoIterator<Item = (u64, Message)>) -> Vec<Seen> {
     let mut served = Served::new(0);
-    messages.into_iter().for_each(|(offset, message)| served.push(offset, 0, message, &mut BytesMut::new()));
+    messages.into_iter().for_each(|(offset, message)| served.push(offset, 0, message, &mut BytesMut::new()).unwrap());
     read(&served.finish(0))
 }
 
@@ -88,4 +88,11 @@ fn compaction_sees_keys_and_tombstones() {
     let compacted = Message { body: retain(&stored(), &|delta| delta > 0).unwrap(), ..stored() };
     keys(&compacted, |delta, key, is_tombstone| seen.push((delta, key.map(<[u8]>::len), is_tombstone))).unwrap();
     assert_eq!(seen, [(1, Some(0), true), (2, None, false)]);
+}
+
+#[test]
+fn an_unreadable_batch_is_an_error_and_is_left_out() {
+    let (mut served, broken) = (Served::new(0), Message { body: "not a batch".into(), ..stored() });
+    assert!(served.push(0, 0, broken, &mut BytesMut::new()).is_err());
+    assert_eq!(served.size(), 0);
 }

@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::time::UNIX_EPOCH;
 
 use rustc_hash::FxHashMap;
-use tracing::warn;
 use warren_amqp::with_long_header;
 use warren_convert::{batch, select};
-use warren_message::Message;
+use warren_message::{Malformed, Message};
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
@@ -59,7 +58,8 @@ impl StreamConsumer {
         !self.stored.is_empty() || !self.unpacked.is_empty()
     }
 
-    fn next(&mut self) -> Option<Next> {
+    /// `skipped` is called for an unreadable batch.
+    fn next(&mut self, skipped: impl FnOnce(Offset, Malformed)) -> Option<Next> {
         if self.unacked >= self.prefetch {
             return None;
         }
@@ -70,7 +70,7 @@ impl StreamConsumer {
                 return Some(Next::Message(first, message, true));
             }
             let messages =
-                batch::split(&message).inspect_err(|error| warn!(offset = first.0, %error, "skipped a batch"));
+                batch::split(&message).map_err(|error| skipped(first, error));
             let messages = messages.into_iter().flatten().map(|(nth, it)| (Offset(first.0 + u64::from(nth)), it));
             let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
             let matches = |message: &Message| self.selector.as_ref().is_none_or(|it| select::matches(it, message, now));
@@ -171,7 +171,7 @@ impl Channel {
     fn deliver_stored(&mut self, ctx: &mut Context, sink: &mut impl Sink, consumer: u64) {
         let Some(queue) = self.consumers.get(&consumer).map(|consumer| consumer.queue) else { return };
         while self.has_room(sink)
-            && let Some(next) = self.streams.consumers.get_mut(&consumer).and_then(StreamConsumer::next)
+            && let Some(next) = self.streams.consumers.get_mut(&consumer).and_then(|reader| reader.next(|offset, error| ctx.broker().incidents().skipped(queue, offset, "a consumer", error)))
         {
             let Next::Message(offset, mut message, is_last) = next else {
                 let key = ctx.consumer_key(self.number, consumer);

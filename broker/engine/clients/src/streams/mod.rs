@@ -190,6 +190,11 @@ impl Stream {
         &self.0.name
     }
 
+    /// Records an incident: a reader has left out the message or batch at this offset, because it is unreadable.
+    pub fn report_skipped(&self, offset: Offset, reader: &str, cause: impl std::fmt::Display) {
+        self.0.streams.0.clients.broker.incidents().skipped(self.0.id, offset, reader, cause);
+    }
+
     fn port(&self) -> &Port {
         &self.0.streams.0.port
     }

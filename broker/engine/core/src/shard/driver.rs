@@ -13,12 +13,13 @@ use warren_queue::DeadLetter;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Moment, NodeId, QueueId};
 use warren_shard::Shard;
-use warren_shard::step::{Effects, Input, QueueInfo, QueueStatus, ToChannel};
+use warren_shard::step::{AlarmKind, Effects, Input, QueueInfo, QueueStatus, ToChannel};
 use warren_store::{GroupCommit, Submission};
 
 use super::mailbox::Mail;
 use super::reader::Readers;
 use super::{CatalogRequests, clock, now};
+use crate::incidents::Incidents;
 use crate::peer::LinkHandle;
 use crate::traces::Traces;
 use crate::transfer::{Moves, ToMover};
@@ -51,6 +52,7 @@ pub(super) struct OfNode {
     pub(super) catalog: Arc<dyn CatalogRequests>,
     pub(super) transfers: ToMover,
     pub(super) traces: Arc<Traces>,
+    pub(super) incidents: Incidents,
 }
 
 /// A shard, and everything that the effects of its turns go to.
@@ -66,6 +68,7 @@ pub(super) struct Driver {
     links: FxHashMap<NodeId, LinkHandle>,
     transfers: ToMover,
     traces: Arc<Traces>,
+    incidents: Incidents,
     /// The dead-letter exchanges of queues that have one.
     dead_letters: FxHashMap<QueueId, DeadLetter>,
     connections: FxHashMap<u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>>,
@@ -83,7 +86,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(number: usize, shard: Shard, commit: GroupCommit, readers: Readers, node: OfNode) -> Self {
-        let OfNode { lease, catalog, transfers, traces } = node;
+        let OfNode { lease, catalog, transfers, traces, incidents } = node;
         Self {
             number,
             shard,
@@ -94,6 +97,7 @@ impl Driver {
             links: FxHashMap::default(),
             transfers,
             traces,
+            incidents,
             dead_letters: FxHashMap::default(),
             connections: FxHashMap::default(),
             queries: FxHashMap::default(),
@@ -279,8 +283,11 @@ impl Driver {
                 let _ = query.answer.send(query.found);
             }
         }
-        for (queue, alarm) in alarms {
-            tracing::error!(queue = self.catalog.name(queue), "{alarm}");
+        for (queue, kind, text) in alarms {
+            match kind {
+                AlarmKind::Damaged => tracing::error!(queue = self.catalog.name(queue), "{text}"),
+                AlarmKind::Incident(kind) => self.incidents.report(kind, queue, text),
+            }
         }
         self.rooms.clear();
     }

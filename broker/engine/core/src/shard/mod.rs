@@ -32,6 +32,7 @@ use warren_replication::types::{Clock, Damage, Moment, NodeId, Process, QueueId}
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
+use crate::incidents::{IncidentKind, Incidents};
 use crate::peer::{LinkEvents, LinkHandle};
 use crate::restart;
 use crate::traces::Traces;
@@ -70,6 +71,8 @@ pub struct ShardsConfig {
     pub catalog: Arc<dyn CatalogRequests>,
     /// Takes dead letters and other messages that have to move to other queues.
     pub transfers: ToMover,
+    /// Takes the incidents that the shards find.
+    pub incidents: Incidents,
 }
 
 /// Why the shards could not start.
@@ -144,12 +147,18 @@ impl Shards {
             lease: lease.clone(),
             catalog: config.catalog,
             transfers: config.transfers,
+            incidents: config.incidents.clone(),
             traces: Arc::clone(&traces),
         };
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
             let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
-            tokio::spawn(watch(driver.run(mails), || {
-                tracing::error!("a shard has failed (see the panic above): restarting the node");
+            let incidents = config.incidents.clone();
+            tokio::spawn(watch(driver.run(mails), move || {
+                let text = "a shard has failed (see the panic in the log): restarting the node";
+                incidents.report(IncidentKind::ViolatedInvariant, None, text);
+                if let Err(error) = incidents.save() {
+                    tracing::error!(%error, "cannot store the node's incidents");
+                }
                 let error = restart::in_place();
                 tracing::error!(%error, "cannot restart the node automatically: exiting");
                 std::process::abort()

@@ -155,6 +155,7 @@ impl Node {
             store,
             catalog: catalog.clone(),
             transfers: mpsc::unbounded_channel().0,
+            incidents: Default::default(),
         })
         .unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));

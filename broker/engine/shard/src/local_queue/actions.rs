@@ -10,7 +10,7 @@ use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::leader::Leader;
 use crate::sleeper::Sleeper;
-use crate::step::{CatalogRequest, CatchUp, ReadRequest, Totals, Transfers};
+use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals, Transfers};
 use crate::stream::Stream;
 
 /// A list of actions with more room than this is not kept for reuse.
@@ -97,7 +97,8 @@ impl LocalQueue {
             }
             Action::Damaged(damage) => {
                 if let Some(Damage { entry, .. }) = damage.filter(|new| self.damage != damage && !new.unsynced) {
-                    turn.effects.alarms.push((self.queue, format!("entry {entry} of this node's replica is damaged")));
+                    let text = format!("entry {entry} of this node's replica is damaged");
+                    turn.effects.alarms.push((self.queue, AlarmKind::Damaged, text));
                 }
                 self.damage = damage;
                 turn.effects.requests.push((self.queue, CatalogRequest::Damaged(damage)));
@@ -108,7 +109,10 @@ impl LocalQueue {
                 }
             }
             Action::Contest(from) => turn.effects.requests.push((self.queue, CatalogRequest::Contest(from))),
-            Action::Conflict(from, conflict) => turn.effects.alarms.push((self.queue, describe(from, conflict))),
+            Action::Conflict(from, conflict) => {
+                let (kind, text) = describe(from, conflict);
+                turn.effects.alarms.push((self.queue, AlarmKind::Incident(kind), text));
+            }
         }
     }
 
@@ -164,13 +168,16 @@ impl LocalQueue {
 }
 
 /// The operator's report of a conflict that begins at this entry (§5.2).
-fn describe(from: Index, conflict: Conflict) -> String {
-    let aside = "this node has set them aside for `warren salvage`";
+fn describe(from: Index, conflict: Conflict) -> (IncidentKind, String) {
+    let replaced = |what| {
+        format!("the leader has replaced {what} from {from} on; this node has set them aside for `warren salvage`")
+    };
     match conflict {
-        Conflict::Kept => {
-            format!("the leader's disk has lost the committed entries from {from} on; this node kept them")
-        }
-        Conflict::Overruled => format!("the leader has replaced possibly committed entries from {from} on; {aside}"),
-        Conflict::Forked => format!("the leader has replaced committed entries from {from} on; {aside}"),
+        Conflict::Kept => (
+            IncidentKind::ViolatedInvariant,
+            format!("the leader's disk has lost the committed entries from {from} on; this node kept them"),
+        ),
+        Conflict::Overruled => (IncidentKind::SuspectedLoss, replaced("possibly committed entries")),
+        Conflict::Forked => (IncidentKind::SuspectedLoss, replaced("committed entries")),
     }
 }

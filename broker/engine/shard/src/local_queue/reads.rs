@@ -10,7 +10,7 @@ use super::{Copy, LocalQueue, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::leader::Log;
 use crate::seek::Wanted;
-use crate::step::ReadRequest;
+use crate::step::{AlarmKind, IncidentKind, ReadRequest};
 
 /// The part of a queue that needs a read.
 #[derive(Clone, Copy, Debug)]
@@ -103,6 +103,13 @@ impl LocalQueue {
         if let Some(nth) = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries)) {
             entries.truncate(nth);
             self.step(Event::Damaged(Index(first.0 + nth as u64)), turn);
+        }
+        // The readers below stop at an entry that they cannot decode, or pass over it. With a valid checksum it was
+        // written that way, so no other replica can repair it.
+        let undecodable = |(entry, index)| record::rows(entry, |_, _| ()).err().map(|error| (index, error));
+        if let Some((index, error)) = entries.iter().zip(first.0..).find_map(undecodable) {
+            let text = format!("entry {index} has a valid checksum, but cannot be decoded: {error}");
+            turn.effects.alarms.push((self.queue, AlarmKind::Incident(IncidentKind::ViolatedInvariant), text));
         }
         match reader {
             Reader::Replica(_) => {}

@@ -101,6 +101,13 @@ function findings(view, unwell, broken, site) {
           `Disk space alarm on ${node.name}`,
           'Publishers are blocked on all nodes. Free up space on the disk with the data directory, or consume or purge messages.',
         );
+      else if (kind === 'incidents')
+        bad(
+          h('a', { href: to(['incidents']) }, `Unacknowledged incidents on ${node.name}`),
+          'The node suspects data loss, found a violated invariant, or skipped unreadable data. Review and acknowledge each incident.',
+        );
+      else if (kind === 'standby-stalled')
+        bad(`Standby replication is stalled on ${node.name}`, `A takeover would lose data: ${more}.`);
       else if (kind === 'max-lag')
         warn(
           'Publishers are throttled by backup lag',
@@ -119,6 +126,12 @@ function findings(view, unwell, broken, site) {
     warn(`${count(unwell.unclean.count, 'queue')} may have lost messages`, [
       named(unwell.unclean, 'unclean'),
       'An out-of-sync replica was promoted to leader. Open a queue to review and acknowledge the possible loss.',
+    ]);
+  }
+  if (unwell.damaged?.count) {
+    warn(`${queuesHave(unwell.damaged)} a damaged replica`, [
+      named(unwell.damaged, 'state'),
+      'The node repairs it from an intact replica. Open a queue to see the node, and replace its disk.',
     ]);
   }
   if (unwell.behind?.count && !view.outage) {

@@ -35,6 +35,8 @@ struct UnwellQueues {
     behind: Queues,
     /// Queues that may lack messages since an unacknowledged takeover.
     unclean: Queues,
+    /// Queues with a replica that is partly unreadable, until it is repaired.
+    damaged: Queues,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -80,7 +82,9 @@ fn queues(api: &Api, user: &User) -> UnwellQueues {
         let is_behind = !assignment.replicas.iter().all(|node| has_copy(*node));
         let is_short = assignment.isr.len() < assignment.min_in_sync as usize;
         let is_unclean = queue.takeover.is_some();
-        if !(assignment.leader.is_none() || is_short || is_behind || is_unclean) || !user.sees(&catalog, &queue.vhost) {
+        // A replica that only lacks writes that had not reached the disk is not damaged (§5.7).
+        let is_damaged = assignment.damaged.values().any(|damage| !damage.unsynced);
+        if !(assignment.leader.is_none() || is_short || is_behind || is_unclean || is_damaged) || !user.sees(&catalog, &queue.vhost) {
             continue;
         }
         let categories = [
@@ -88,6 +92,7 @@ fn queues(api: &Api, user: &User) -> UnwellQueues {
             (assignment.leader.is_some() && is_short, &mut unwell.short),
             (assignment.leader.is_some() && !is_short && is_behind, &mut unwell.behind),
             (is_unclean, &mut unwell.unclean),
+            (is_damaged, &mut unwell.damaged),
         ];
         for (category, (applies, queues)) in categories.into_iter().enumerate() {
             if applies && listed.insert((id.base(), category)) {

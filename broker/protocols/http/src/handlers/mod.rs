@@ -15,6 +15,7 @@ pub(crate) mod drills;
 pub(crate) mod exchanges;
 pub(crate) mod health;
 mod ids;
+pub(crate) mod incidents;
 pub(crate) mod leaders;
 pub(crate) mod limits;
 pub(crate) mod links;

@@ -2,6 +2,7 @@
 
 mod access;
 mod health;
+mod incidents;
 mod metrics;
 mod resources;
 

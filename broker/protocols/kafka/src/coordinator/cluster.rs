@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use warren_broker::incidents::IncidentKind;
 use warren_clients::Clients;
 use warren_clients::streams::{
     Expected, Offset, ProducerInfo, QueueId, StoredPosition, Stream, StreamError, Streams, TransactionId,
@@ -55,6 +56,10 @@ impl Node {
 }
 
 impl Cluster for Node {
+    fn report_unreadable(&self, stream: QueueId, text: String) {
+        self.clients.broker().incidents().report(IncidentKind::SkippedData, stream, text);
+    }
+
     fn now(&self) -> u64 {
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
     }

@@ -48,6 +48,8 @@ pub(super) struct State {
     must_read: bool,
     /// A fault that was found while the channel was running.
     pub(super) fault: Option<Fault>,
+    /// The messages of this turn that were settled without a delivery, because they have no MQTT form.
+    pub(super) skipped: Vec<Place>,
 }
 
 impl State {
@@ -67,6 +69,7 @@ impl State {
             has_deliveries: false,
             must_read: false,
             fault: None,
+            skipped: Vec::new(),
         }
     }
 
@@ -114,8 +117,11 @@ impl State {
                 return None;
             }
         }
-        let encoded = publication_of(&delivery.message)?;
-        let publication = Publication::parse(&encoded)?;
+        let encoded = publication_of(&delivery.message).unwrap_or_default();
+        let Some(publication) = Publication::parse(&encoded) else {
+            self.skipped.push(place);
+            return None;
+        };
         let selection = match is_shared {
             true => self.subscriptions.of_group(consumer_tag)?.1.select(&publication),
             false => self.select(&publication, dup)?,

@@ -291,6 +291,10 @@ impl Session {
         if self.is_broken {
             self.wire.out.buffer = WriteBuffer::default();
         }
+        for place in std::mem::take(&mut self.state.skipped) {
+            let cause = "the message is malformed, or its routing key is not a valid topic";
+            self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
+        }
         let pending = self.wire.out.buffer.len();
         self.connection.end_turn(pending);
         // Deliveries that produced no output must also reopen their window.

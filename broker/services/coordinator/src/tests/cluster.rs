@@ -54,6 +54,8 @@ pub(super) struct World {
     pub(super) offset_delay: Duration,
     /// The nodes that believe to be the coordinator.
     pub(super) coordinators: Vec<u64>,
+    /// The reports of unreadable records.
+    pub(super) unreadable: Vec<String>,
     started: Instant,
 }
 
@@ -71,6 +73,7 @@ pub(super) fn start(seed: u64) -> (Node, [Coordinator; 2]) {
         faults: 0.0,
         offset_delay: Duration::ZERO,
         coordinators: vec![0],
+        unreadable: Vec::new(),
         started: Instant::now(),
     }));
     let coordinators = [0, 1].map(|number| Coordinator::new(Arc::new(Node { number, world: world.clone() })));
@@ -109,6 +112,10 @@ impl Node {
 }
 
 impl Cluster for Node {
+    fn report_unreadable(&self, _: QueueId, text: String) {
+        self.world.lock().unreadable.push(text);
+    }
+
     fn now(&self) -> u64 {
         u64::try_from(self.world.lock().started.elapsed().as_millis()).unwrap()
     }

@@ -67,3 +67,11 @@ async fn a_full_virtual_host_refuses_new_groups_only() {
     assert_eq!(join(coordinator.group("/", "new")).await, Err(ErrorCode::GROUP_MAX_SIZE_REACHED));
     assert_eq!(commit(coordinator.group("/", "old"), &member, 1).await, Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_record_is_reported() {
+    let (node, [coordinator, _]) = start(0);
+    node.with(TABLE, |table| table.positions.insert("gbroken".into(), Position::default()));
+    assert!(coordinator.groups("/").await.unwrap().is_empty());
+    assert!(node.world.lock().unreadable[0].contains("group 'broken'"));
+}

@@ -6,6 +6,7 @@ mod balance;
 mod consumer_groups;
 mod discards;
 mod groups;
+mod incidents;
 mod mqtt;
 mod rabbitmq;
 
@@ -58,6 +59,7 @@ impl Metrics {
         if has_own {
             let own = registry.sub_registry_with_prefix("warren");
             node(own, self);
+            incidents::register(own, self.cluster.incidents());
             backends::register(own, &*self.cluster);
             balance::register(own, &*self.cluster).await;
             queues(own, self, &statuses, &led);

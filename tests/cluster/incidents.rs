@@ -1,0 +1,44 @@
+//! Integrity incidents in a cluster.
+
+use std::fs;
+
+use warren_tests::processes::{Cluster, Node, eventually};
+
+fn await_strict(cluster: &Cluster, is_healthy: bool) {
+    eventually("the expected result of `status --strict`", || {
+        let output = cluster.ask(Node(1), &["status", "--strict"]);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let has_incident = text.contains("problem: node-2 has an alarm: incidents: skipped-data");
+        if (output.status.success(), has_incident) == (is_healthy, !is_healthy) { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn an_incident_fails_the_status_of_other_nodes_across_restarts_until_it_is_acknowledged() {
+    let mut cluster = Cluster::start(3);
+    let file = std::path::Path::new(&cluster.setting(Node(2), "node", "data")).join("incidents.json");
+    let file = cluster.node_path(Node(2)).join(file);
+    cluster.kill(Node(2));
+    fs::write(&file, "unreadable").unwrap();
+    cluster.restart(Node(2));
+    await_strict(&cluster, false);
+    let incident = cluster.json(Node(3), "/api/incidents").unwrap()["incidents"][0].clone();
+    let id = incident["id"].as_str().unwrap();
+    let is_stored = || fs::read_to_string(&file).unwrap().contains(id);
+    eventually("stored", || is_stored().then_some(()).ok_or_else(String::new));
+
+    cluster.kill(Node(2));
+    cluster.restart(Node(2));
+    eventually("listed again", || {
+        let listed = String::from_utf8(cluster.ask(Node(3), &["incidents", "list"]).stdout).unwrap();
+        if listed.contains(id) { Ok(()) } else { Err(listed) }
+    });
+    await_strict(&cluster, false);
+
+    let output = cluster.ask(Node(3), &["incidents", "acknowledge", "--all"]);
+    assert!(output.status.success(), "{output:?}");
+    await_strict(&cluster, true);
+    assert!(!is_stored());
+    let log = fs::read_to_string(cluster.node_path(Node(3)).join("log")).unwrap();
+    assert!(log.contains(&format!("DELETE /api/incidents/{id}")), "not audited: {log}");
+}
