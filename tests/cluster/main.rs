@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod cluster_secret;
+mod concurrent_changes;
 mod disks;
 mod drills;
 mod durability;

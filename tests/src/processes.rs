@@ -193,14 +193,27 @@ impl Cluster {
     /// # Errors
     /// The error, or the answer if it has no success status.
     pub fn text(&self, node: Node, path: &str) -> Result<String, String> {
+        self.request(node, "GET", path, "")
+    }
+
+    /// Sends a request with a JSON body as `guest`.
+    ///
+    /// # Errors
+    /// The error, or the answer if it has no success status.
+    pub fn request(&self, node: Node, method: &str, path: &str, body: &str) -> Result<String, String> {
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
             .timeout_global(Some(Duration::from_secs(10)))
             .build()
             .new_agent();
         let authorization = format!("Basic {}", STANDARD.encode("guest:guest"));
-        let request = agent.get(format!("{}{path}", self.http(node))).header("authorization", authorization);
-        let mut answer = request.call().map_err(|error| error.to_string())?;
+        let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.http(node)));
+        let request = request.header("authorization", authorization).header("content-type", "application/json");
+        let answer = match body {
+            "" => agent.run(or_fail("build a request", request.body(()))),
+            body => agent.run(or_fail("build a request", request.body(body))),
+        };
+        let mut answer = answer.map_err(|error| error.to_string())?;
         let text = answer.body_mut().read_to_string().map_err(|error| error.to_string())?;
         if answer.status().is_success() { Ok(text) } else { Err(format!("{}: {text}", answer.status())) }
     }

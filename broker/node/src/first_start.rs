@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use warren_broker::passwords::hash;
-use warren_broker::ports::CatalogAccess;
+use warren_broker::ports::{CatalogAccess, ProposalError};
 use warren_broker::{events, vhosts};
-use warren_catalog::{Command, Outcome, Pattern, Permissions, State, standby};
+use warren_catalog::{Command, Outcome, Pattern, Permissions, Refusal, State, Subject, standby};
 use warren_config::{ImportDefinitions, UserConfig, read_text};
+use warren_definitions::ImportError;
+use warren_http_client::model::Imported;
 use warren_membership::ProposeError;
 use warren_service::globals;
 
@@ -71,8 +73,7 @@ async fn import(node: &Arc<Node>, path: &Path) -> Result<(), NodeError> {
         return Ok(());
     }
     for (file, text) in files {
-        let imported =
-            warren_definitions::load(&**node, text).await.map_err(|error| failed(&file, error.to_string()))?;
+        let imported = load(node, text).await.map_err(|error| failed(&file, error.to_string()))?;
         tracing::info!(file = %file.display(), changes = imported.changes, "definitions are imported");
         for warning in &imported.warnings {
             tracing::warn!("{}:{warning}", file.display());
@@ -82,6 +83,20 @@ async fn import(node: &Arc<Node>, path: &Path) -> Result<(), NodeError> {
         }
     }
     if compares { set_global(node, DIGEST, &digest).await } else { Ok(()) }
+}
+
+/// Imports one file. An import is idempotent, so it is repeated while the catalog is unavailable.
+async fn load(node: &Node, text: String) -> Result<Imported, ImportError> {
+    for _ in 0..MAX_RETRIES {
+        match warren_definitions::load(node, text.clone()).await {
+            Err(ImportError::Proposal(error @ ProposalError::Unavailable(_))) => {
+                tracing::warn!(%error, "cannot import the definitions yet; retrying");
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
+            result => return result,
+        }
+    }
+    warren_definitions::load(node, text).await
 }
 
 /// The file itself, or the JSON files of a directory in alphabetical order.
@@ -125,7 +140,11 @@ async fn create_default_user(node: &Node) -> Result<(), Box<dyn std::error::Erro
     }
     let password_hash = hash(users.password()?.expose().to_owned(), node.config.kafka.offers_scram()).await?;
     let propose = |command| handle::propose(&node.membership, &node.events, events::BROKER, command);
-    Ok(propose_all(|| next_command(&node.catalog(), users, &password_hash), propose).await?)
+    let next = || {
+        let catalog = node.catalog();
+        next_command(&catalog, users, &password_hash).map(|command| catalog.if_unchanged(&Subject::Users, command))
+    };
+    Ok(propose_all(next, propose).await?)
 }
 
 /// The next step towards the default vhost, user and permissions; `None` when nothing is left to do.
@@ -160,7 +179,7 @@ async fn propose_all<F: Future<Output = Result<Outcome, ProposeError>>>(
     let mut retries = 0;
     while let Some(command) = next() {
         match propose(command).await {
-            Ok(_) => {}
+            Ok(_) | Err(ProposeError::Refused(Refusal::Stale(_))) => {}
             Err(error @ ProposeError::Unavailable(_)) if retries < MAX_RETRIES => {
                 retries += 1;
                 tracing::warn!(%error, "cannot update the catalog yet; retrying");

@@ -23,7 +23,13 @@ pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
 }
 
 /// Creates the services, and starts their background work in `tasks`. `stall` receives the alarm of a stalled standby.
-pub(super) fn start(node: &Arc<Node>, clients: Arc<Clients>, mqtt: MqttState, stall: watch::Sender<Option<String>>, tasks: &Tasks) -> Services {
+pub(super) fn start(
+    node: &Arc<Node>,
+    clients: Arc<Clients>,
+    mqtt: MqttState,
+    stall: watch::Sender<Option<String>>,
+    tasks: &Tasks,
+) -> Services {
     let shards = Arc::new(node.shards.clone());
     let metrics =
         Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)).with_mqtt(mqtt.clone()));

@@ -55,10 +55,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
         Action::Limit { limit } => limit.carry_out(&client, "/api/vhost-limits")?,
         Action::Trace { name, off } => {
-            // The request replaces description and tags, so it repeats the current ones.
+            // Nodes of earlier releases ignore `keep`, and clear the description and tags unless they are repeated.
             let known: Value = client.get(&path(name), &[])?;
             let (description, tags) = (&known["description"], &known["tags"]);
-            client.put::<()>(&path(name), &json!({"description": description, "tags": tags, "tracing": !off}))?;
+            let keep = ["description", "tags"];
+            let body = json!({"description": description, "tags": tags, "keep": keep, "tracing": !off});
+            client.put::<()>(&path(name), &body)?;
             output::say(&match off {
                 false => format!("messages of {name} are copied to amq.rabbitmq.trace: bind a queue to it"),
                 true => format!("messages of {name} are no longer copied"),

@@ -95,6 +95,10 @@ impl State {
             Command::DeclareMqttStateStream { vhost, process, live } => {
                 self.declare_mqtt_state_stream(vhost, (*process, live), changes)
             }
+            Command::Conditional { subject, expected, command } => {
+                self.apply_conditional((subject, expected), command, changes)
+            }
+            Command::ChangePolicies(change) => self.change_policies(change, changes),
         }
     }
 

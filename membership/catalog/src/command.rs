@@ -202,7 +202,8 @@ pub enum Command {
     },
     /// Replaces all policies and computes the plan of every queue again.
     ApplyPolicies {
-        /// Must be higher than the revision in force.
+        /// Must be higher than the revision in force. Propose the successor of the revision that `policies` were
+        /// computed from, so that a concurrent change is not overwritten.
         revision: u64,
         /// The complete new set.
         policies: Vec<Policy>,
@@ -483,6 +484,17 @@ pub enum Command {
         /// The processes that the proposer considers alive, itself included.
         live: Vec<Process>,
     },
+    /// Applies a command only if a part of the catalog has the expected value. Since version 9.
+    Conditional {
+        /// The part of the catalog.
+        subject: crate::Subject,
+        /// Its encoded value; see [`State::if_unchanged`](crate::State::if_unchanged).
+        expected: Vec<u8>,
+        /// The command.
+        command: Box<Command>,
+    },
+    /// Sets and removes single policies. Since version 9.
+    ChangePolicies(crate::PolicyChange),
 }
 
 /// The outcome of a command that was accepted.

@@ -3,6 +3,7 @@
 //! numbers and no unordered iteration. Raft, storage and leases are in `warren-membership`.
 //!
 //! - `command.rs`: the commands and their outcomes; `refusal.rs`: why a command is refused
+//! - `conditional.rs`: compare-and-set for commands that are computed from the catalog
 //! - `nodes.rs`: the nodes of the cluster
 //! - `users.rs`: users and their permissions; `limits.rs`: the limits of vhosts and users
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`:
@@ -18,7 +19,7 @@
 //! - `handover.rs`: planned changes of leadership (§6.5)
 //! - `parameters.rs`: runtime parameters of shovels, federation, …
 //! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`:
-//!   finds the policies of a queue fast among thousands
+//!   finds the policies of a queue fast among thousands; `policy_change.rs`: changes of single policies
 //! - `reconfigure.rs`: moves a queue to the replicas that its plan wants
 //! - `balance`: rebalancing, decommissioning, and rebuilding the replicas of lost nodes
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
@@ -39,6 +40,7 @@ mod arguments;
 pub mod balance;
 mod bindings;
 pub mod command;
+mod conditional;
 pub mod controller;
 mod coordinator;
 mod deduplication;
@@ -57,6 +59,7 @@ pub mod partitions;
 pub mod pattern;
 pub mod placement;
 pub mod policies;
+pub mod policy_change;
 pub mod queues;
 mod reads;
 mod reconfigure;
@@ -80,6 +83,7 @@ pub mod version;
 pub use command::{
     Bind, BindingChange, Change, Command, DeclareExchange, DeclareQueue, DestinationName, Outcome, Owner,
 };
+pub use conditional::Subject;
 pub use deduplication::Once;
 pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
 pub use kinds::{ExchangeKind, HashOn};
@@ -89,6 +93,7 @@ pub use nodes::{Addresses, Node, VOTES_ONLY};
 pub use parameters::{ParameterKey, Parameters};
 pub use partitions::{PartitionCommand, Partitions};
 pub use pattern::{Pattern, PatternError, UnsupportedPattern};
+pub use policy_change::{PolicyChange, Removal};
 pub use queues::Queue;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};

@@ -113,6 +113,12 @@ impl State {
         self.version >= 8
     }
 
+    /// Whether every node knows [`crate::Command::Conditional`] and [`crate::Command::ChangePolicies`].
+    #[must_use]
+    pub const fn has_atomic_updates(&self) -> bool {
+        self.version >= 9
+    }
+
     /// Whether the prefix `rabbit@` is optional in the node lists of policies.
     pub(super) const fn resolves_listed_nodes(&self) -> bool {
         self.version >= 8

@@ -3,7 +3,7 @@
 //! the traits in [`ports`].
 //!
 //! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
-//!   `local_channel.rs`: a channel for the broker's own transfers
+//!   `local_channel.rs`: a channel for the broker's own transfers; `update.rs`: atomic changes of the catalog
 //! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms;
 //!   `incidents.rs`: the record of suspected loss, violated invariants and skipped data
 //! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
@@ -61,4 +61,5 @@ pub mod sites;
 mod throttle;
 pub mod traces;
 pub mod transfer;
+pub mod update;
 pub mod vhosts;

@@ -2,7 +2,7 @@
 //! which is deleted with the virtual host.
 
 use serde::{Deserialize, Serialize};
-use warren_catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Value};
+use warren_catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Subject, Value};
 
 /// The component of this parameter.
 pub const COMPONENT: &str = "vhost-metadata";
@@ -38,6 +38,12 @@ impl Metadata {
         let mut metadata: Self = stored.unwrap_or_default();
         metadata.default_queue_type = metadata.default_queue_type.or_else(|| cluster_default_type(catalog));
         metadata
+    }
+
+    /// The part of the catalog that holds the metadata.
+    #[must_use]
+    pub fn subject(vhost: &str) -> Subject {
+        Subject::Parameter(key(vhost))
     }
 
     /// The command that stores the metadata.

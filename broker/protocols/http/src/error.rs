@@ -265,7 +265,6 @@ impl From<ChangeError> for ApiError {
         match error {
             ChangeError::Input(error) => error.into(),
             ChangeError::Unsupported(_) => Self::bad_request(error.to_string()),
-            ChangeError::Contention => Self::conflict(error.to_string()),
             ChangeError::Proposal(error) => error.into(),
         }
     }

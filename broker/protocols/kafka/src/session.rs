@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use warren_broker::operations::{Access, Operations, Topic};
 use warren_broker::ports::{Broker, Endpoint};
-use warren_catalog::{Command, Outcome, Owner, Verb};
+use warren_catalog::{Command, Outcome, Owner, State, Verb};
 use warren_clients::context::Context;
 use warren_clients::report::ConnectionInfo;
 use warren_clients::streams::{Stream, Streams};
@@ -55,7 +55,12 @@ impl Session {
 
     /// Reads the catalog. Permission checks need [`Self::operate`].
     pub(crate) fn look_up<T>(&self, operation: impl FnOnce(Operations<'_>) -> T) -> T {
-        operation(Operations { catalog: &self.broker().catalog(), access: &self.access, owner: self.owner })
+        operation(self.operations(&self.broker().catalog()))
+    }
+
+    /// The user's operations on a catalog that the caller has locked.
+    pub(crate) fn operations<'a>(&'a self, catalog: &'a State) -> Operations<'a> {
+        Operations { catalog, access: &self.access, owner: self.owner }
     }
 
     /// Runs an operation as the connection's user. It is repeated if an authorization backend has to be asked.
@@ -79,8 +84,7 @@ impl Session {
 
     /// Finds a topic without checking permissions.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
-        let unknown = || Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format_args!("no topic '{name}'"));
-        self.look_up(|ops| ops.topic(name)).ok_or_else(unknown)
+        self.look_up(|ops| ops.topic(name)).ok_or_else(|| unknown_topic(name))
     }
 
     /// Finds a topic by its UUID without checking permissions.
@@ -109,4 +113,8 @@ impl Session {
 pub(crate) fn check_visible(ops: Operations<'_>, topic: &Topic) -> Result<(), Failure> {
     let check = |verb| ops.check_topic(topic, verb);
     Ok(check(Verb::Read).or_else(|_| check(Verb::Write)).or_else(|_| check(Verb::Configure))?)
+}
+
+pub(crate) fn unknown_topic(name: &str) -> Failure {
+    Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format_args!("no topic '{name}'"))
 }

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use warren_broker::ports::{CatalogAccess, ProposalError};
+use warren_broker::update::change_policies;
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
-use warren_catalog::{Command, ParameterKey, Queue, Refusal, State};
+pub(crate) use warren_catalog::policy_change::key;
+use warren_catalog::policy_change::key_of;
+use warren_catalog::{PolicyChange, Queue, Removal, State};
 use warren_policy::Policy;
 use warren_policy_file::InvalidPolicy;
 
@@ -112,10 +115,6 @@ fn component(operator: bool) -> &'static str {
 }
 
 /// The key of the parameter that stores a policy as it was written.
-pub(crate) fn key(vhost: &str, name: &str, operator: bool) -> ParameterKey {
-    ParameterKey { component: component(operator).to_owned(), vhost: vhost.to_owned(), name: name.to_owned() }
-}
-
 /// A policy's definition: as it was written, if that is what is in effect; otherwise in RabbitMQ's
 /// keys, as far as these can express it.
 fn definition(catalog: &State, policy: &Policy) -> Map<String, Value> {
@@ -198,9 +197,6 @@ pub enum ChangeError {
     /// The named policy has settings that some nodes do not support.
     #[error("policy '{0}' requires all nodes to run this version of Warren")]
     Unsupported(String),
-    /// Concurrent changes won every attempt.
-    #[error("too many concurrent policy changes: try again")]
-    Contention,
     /// The catalog refused the change or is unavailable.
     #[error(transparent)]
     Proposal(#[from] ProposalError),
@@ -219,58 +215,20 @@ pub async fn set(
     body: &Body,
 ) -> Result<bool, ChangeError> {
     let (policy, written) = read(&vhost, &name, operator, body)?;
-    let is = |other: &Policy| (&other.vhost, &other.name, other.operator) == (&vhost, &name, operator);
-    {
-        let catalog = cluster.catalog();
-        if catalog.policies().iter().any(|other| is(other) && exports_as(&catalog, other, &written)) {
+    let is_new = {
+        let (catalog, key) = (cluster.catalog(), key_of(&policy));
+        let current = catalog.policies().iter().find(|other| key_of(other) == key);
+        if current.is_some_and(|current| exports_as(&catalog, current, &written)) {
             return Ok(false);
         }
-    }
-    // The parameter comes first: without it the policy would count as a policy file's, and outlive its vhost.
-    let value = Value::Object(written).to_string();
-    cluster.propose(by, Command::SetParameter { key: key(&vhost, &name, operator), value }).await?;
-    let was_there = change(cluster, by, |policies| {
-        let before = policies.len();
-        policies.retain(|other| !is(other));
-        let was_there = policies.len() < before;
-        policies.push(policy.clone());
-        was_there
-    });
-    let was_there = was_there.await?;
-    if cluster.catalog().vhost(&vhost).is_err() {
-        // The vhost was deleted between the two commands, so the policy was not deleted with it.
-        change(cluster, by, |policies| policies.retain(|other| !is(other))).await?;
-        return Err(ProposalError::Refused(Refusal::UnknownVhost(vhost)).into());
-    }
-    Ok(!was_there)
-}
-
-/// Changes the set of policies in effect. If another change comes first, this one is repeated on the
-/// new set.
-async fn change<T>(
-    cluster: &dyn CatalogAccess,
-    by: &str,
-    mut how: impl FnMut(&mut Vec<Policy>) -> T,
-) -> Result<T, ChangeError> {
-    const ATTEMPTS: usize = 10;
-    for _ in 0..ATTEMPTS {
-        let (command, result) = {
-            let catalog = cluster.catalog();
-            let mut policies: Vec<Policy> = catalog.policies().iter().cloned().collect();
-            let result = how(&mut policies);
-            let policies: Vec<_> = policies.into_iter().map(|policy| policy.for_version(catalog.version())).collect();
-            if let Some(policy) = policies.iter().find(|policy| policy.version() > catalog.version()) {
-                return Err(ChangeError::Unsupported(policy.name.clone()));
-            }
-            (Command::ApplyPolicies { revision: catalog.policies().revision() + 1, policies }, result)
-        };
-        match cluster.propose(by, command).await {
-            Ok(_) => return Ok(result),
-            Err(ProposalError::Refused(Refusal::Policy(_))) => {}
-            Err(error) => return Err(error.into()),
+        if policy.clone().for_version(catalog.version()).version() > catalog.version() {
+            return Err(ChangeError::Unsupported(name));
         }
-    }
-    Err(ChangeError::Contention)
+        current.is_none()
+    };
+    let set = vec![(policy, Some(Value::Object(written).to_string()))];
+    change_policies(cluster, by, PolicyChange { set, remove: Removal::None }).await?;
+    Ok(is_new)
 }
 
 /// Removes a policy, and returns whether it existed.
@@ -284,17 +242,10 @@ pub async fn remove(
     name: &str,
     operator: bool,
 ) -> Result<bool, ChangeError> {
-    let was_there = change(cluster, by, |policies| {
-        let before = policies.len();
-        policies.retain(|other| (other.vhost.as_str(), other.name.as_str(), other.operator) != (vhost, name, operator));
-        policies.len() < before
-    });
-    if !was_there.await? {
-        return Ok(false);
-    }
     let key = key(vhost, name, operator);
-    if cluster.catalog().parameters().get(&key).is_some() {
-        cluster.propose(by, Command::ClearParameter { key }).await?;
+    let exists = cluster.catalog().policies().iter().any(|policy| key_of(policy) == key);
+    if exists {
+        change_policies(cluster, by, PolicyChange { set: Vec::new(), remove: Removal::One(key) }).await?;
     }
-    Ok(true)
+    Ok(exists)
 }

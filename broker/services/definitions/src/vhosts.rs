@@ -12,6 +12,7 @@ pub const FIELDS: &[Field] = &[
     optional("tracing", Kind::Flag, "whether copies of all messages go to amq.rabbitmq.trace"),
     optional("default_queue_type", Kind::Text, "classic, quorum or stream: for queues declared without a type"),
     optional("protected_from_deletion", Kind::Flag, "whether it cannot be deleted"),
+    optional("keep", Kind::Texts, "which of description and tags stay unchanged"),
 ];
 
 /// RabbitMQ's value for a default queue type that was not set.
@@ -27,16 +28,18 @@ pub(crate) fn queue_type(given: &str) -> Result<Option<&str>, InputError> {
 }
 
 /// The metadata in a body, completed with what was set before. As in RabbitMQ, description and tags
-/// are cleared if the body lacks them.
+/// are cleared if the body lacks them, unless `keep` lists them.
 ///
 /// # Errors
 /// The default queue type is unknown.
 pub fn read(body: &Body, before: &Metadata) -> Result<Metadata, InputError> {
     let kind = queue_type(body.text_or_empty("default_queue_type"))?;
     let flag = |name: &str, before: bool| if body.has(name) { body.flag(name) } else { before };
+    let keeps = |name: &str| body.texts("keep").is_some_and(|kept| kept.iter().any(|kept| kept == name));
     Ok(Metadata {
-        description: body.text_or_empty("description").to_owned(),
-        tags: body.texts("tags").unwrap_or_default(),
+        description: if keeps("description") { &before.description } else { body.text_or_empty("description") }
+            .to_owned(),
+        tags: if keeps("tags") { before.tags.clone() } else { body.texts("tags").unwrap_or_default() },
         default_queue_type: match kind {
             // The default, which is not stored.
             Some("classic") => None,

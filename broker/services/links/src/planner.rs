@@ -7,7 +7,7 @@ use tracing::warn;
 use warren_amqp::uri::Uri;
 use warren_broker::auth::Backends;
 use warren_broker::owned::Owned;
-use warren_catalog::{Pattern, State};
+use warren_catalog::{Command, ParameterKey, Pattern, State, Subject};
 use warren_policy::Link;
 
 use super::authority::Reviewer;
@@ -112,6 +112,15 @@ fn shovels(cluster: &str, catalog: &State, found: &mut Found) {
         let plan = parameters::shovel_plan(cluster, key, &value).map(|plan| LinkPlan { authority, ..plan });
         found.add(&key.vhost, &format!("shovel '{}'", key.name), plan);
     }
+}
+
+/// The command that removes a shovel's parameter; `None` if the parameter no longer gives this plan.
+pub(super) fn removal(plan: &LinkPlan, cluster: &str, catalog: &State) -> Option<Command> {
+    let (vhost, name) = (plan.key.vhost.clone(), plan.key.name.clone());
+    let key = ParameterKey { component: shovel::COMPONENT.to_owned(), vhost, name };
+    let current = parameters::shovel_plan(cluster, &key, &Owned::parse(catalog.parameters().get(&key)?).value).ok()?;
+    let is_same = LinkPlan { authority: plan.authority.clone(), ..current } == *plan;
+    is_same.then(|| catalog.if_unchanged(&Subject::Parameter(key.clone()), Command::ClearParameter { key }))
 }
 
 /// The links that policies define for queues and exchanges.

@@ -14,7 +14,6 @@ use tracing::{info, warn};
 use warren_broker::auth::Backends;
 use warren_broker::shard::Shards;
 use warren_broker::sites::turns_away;
-use warren_catalog::{Command, ParameterKey};
 use warren_membership::{Membership, clock};
 
 use super::connector::Connector;
@@ -23,8 +22,7 @@ use super::error::LinkError;
 use super::link::{Demand, Ended, Link};
 use super::placement;
 use super::plan::{From, Kind, LinkKey, LinkPlan, Origin};
-use super::planner::Planner;
-use super::shovel;
+use super::planner::{Planner, removal};
 use super::state::{Condition, LinkState, Snapshot};
 
 /// The minimum time between two passes, so that a busy catalog does not cause one for every change.
@@ -122,7 +120,7 @@ pub async fn supervise(
     shards: Shards,
     stop: CancellationToken,
 ) {
-    let mut planner = Planner::new(cluster, backends);
+    let mut planner = Planner::new(cluster.clone(), backends);
     let (mut applied, mut live, lease) = (membership.applied(), membership.live(), membership.lease());
     let me = membership.process();
     loop {
@@ -147,7 +145,7 @@ pub async fn supervise(
         }
         links.reconcile(
             here,
-            |plan| start(plan, membership.clone(), connector.clone(), shards.clone()),
+            |plan| start(plan, cluster.clone(), membership.clone(), connector.clone(), shards.clone()),
             |plan| {
                 // If the link runs on another node now, its queue at the upstream is still in
                 // use.
@@ -170,7 +168,13 @@ pub async fn supervise(
     links.stop().await;
 }
 
-fn start(plan: Arc<LinkPlan>, membership: Membership, connector: Connector, shards: Shards) -> Running {
+fn start(
+    plan: Arc<LinkPlan>,
+    cluster: String,
+    membership: Membership,
+    connector: Connector,
+    shards: Shards,
+) -> Running {
     let connector = connector.acting_as(plan.authority.principal());
     let (state, stop) = (Arc::new(LinkState::default()), CancellationToken::new());
     let task = {
@@ -183,7 +187,7 @@ fn start(plan: Arc<LinkPlan>, membership: Membership, connector: Connector, shar
             let ended = link.run().await;
             info!(link = %plan.key, ?ended, moved = state.total(), "link stopped");
             if ended == Ended::Done && plan.origin == Origin::Parameter {
-                forget(&plan.key, &membership).await;
+                forget(&plan, &cluster, &membership).await;
             }
         })
     };
@@ -236,11 +240,10 @@ async fn retire(plan: Arc<LinkPlan>, connector: Connector) {
     }
 }
 
-/// Removes the parameter of a shovel that is done.
-async fn forget(key: &LinkKey, membership: &Membership) {
-    let key =
-        ParameterKey { component: shovel::COMPONENT.to_owned(), vhost: key.vhost.clone(), name: key.name.clone() };
-    if let Err(error) = membership.propose(Command::ClearParameter { key }).await {
+/// Removes the parameter of a shovel that is done, unless it defines another shovel by now.
+async fn forget(plan: &LinkPlan, cluster: &str, membership: &Membership) {
+    let Some(command) = removal(plan, cluster, &membership.state()) else { return };
+    if let Err(error) = membership.propose(command).await {
         warn!(%error, "cannot remove a completed shovel");
     }
 }

@@ -161,7 +161,8 @@ impl Follower {
     /// The records with their offsets and times. Unreadable records are reported as incidents.
     fn decode(&self, messages: &[Stored]) -> Vec<(u64, u64, Record)> {
         let decode = |stored: &Stored| {
-            let Some((lineage, record)) = Record::decode(&stored.message).filter(|(_, record)| record.is_valid()) else {
+            let Some((lineage, record)) = Record::decode(&stored.message).filter(|(_, record)| record.is_valid())
+            else {
                 self.stream.report_skipped(stored.offset, "the loader of MQTT's state", "the record cannot be decoded");
                 return None;
             };

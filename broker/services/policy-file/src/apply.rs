@@ -1,14 +1,12 @@
 //! Replaces the cluster's policies as a whole.
 
 use warren_broker::ports::{CatalogAccess, ProposalError};
-use warren_catalog::{Command, Refusal, State};
+use warren_broker::update::change_policies_if;
+use warren_catalog::{PolicyChange, Removal, State};
 use warren_http_client::model::PoliciesApplied;
 use warren_policy::Policy;
 
 use crate::advice;
-
-/// The maximum number of proposals when concurrent changes win.
-const ATTEMPTS: usize = 5;
 
 /// Replaces the cluster's policies with those of a policy file.
 ///
@@ -19,52 +17,25 @@ pub async fn apply(
     by: &str,
     policies: &[Policy],
 ) -> Result<PoliciesApplied, ProposalError> {
-    let superseded: Vec<_> = cluster.catalog().written_policies().cloned().collect();
-    let applied = replace(cluster, by, policies).await?;
-    // These parameters would mark the file's policies as set in their vhost, to be deleted with it.
-    for key in superseded {
-        match cluster.propose(by, Command::ClearParameter { key }).await {
-            Ok(_) | Err(ProposalError::Refused(Refusal::UnknownParameter(_))) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(applied)
+    apply_if(cluster, by, policies, |_| true).await
 }
 
-async fn replace(cluster: &dyn CatalogAccess, by: &str, policies: &[Policy]) -> Result<PoliciesApplied, ProposalError> {
-    let mut attempt = 1;
-    let applied = |revision, changed| PoliciesApplied {
-        revision,
-        policies: policies.len(),
-        changed,
-        warnings: {
-            let catalog = cluster.catalog();
-            advice::strangers(policies, &catalog.nodes().map(|node| node.name.as_str()).collect::<Vec<_>>())
-        },
-    };
-    loop {
-        let (revision, same) = {
-            let catalog = cluster.catalog();
-            let now = catalog.policies();
-            (now.revision(), now.revision() > 0 && same_policies(&catalog, policies, catalog.version()))
-        };
-        if same {
-            return Ok(applied(revision, false));
-        }
-        let command = Command::ApplyPolicies { revision: revision + 1, policies: policies.to_vec() };
-        match cluster.propose(by, command).await {
-            Ok(_) => {
-                return Ok(applied(revision + 1, true));
-            }
-            // Another change came first. Compare again, because it may have been the same.
-            Err(ProposalError::Refused(Refusal::Policy(_)))
-                if attempt < ATTEMPTS && cluster.catalog().policies().revision() > revision =>
-            {
-                attempt += 1;
-            }
-            Err(error) => return Err(error),
-        }
-    }
+/// Like [`apply`], provided that the policies that it replaces satisfy a condition.
+pub(crate) async fn apply_if(
+    cluster: &dyn CatalogAccess,
+    by: &str,
+    policies: &[Policy],
+    condition: impl Fn(&State) -> bool,
+) -> Result<PoliciesApplied, ProposalError> {
+    let set = policies.iter().map(|policy| (policy.clone(), None)).collect();
+    let change = PolicyChange { set, remove: Removal::Others };
+    let before = cluster.catalog().policies().revision();
+    let has_effect = |catalog: &State| change.result(catalog).is_some() || !change.superseded(catalog).is_empty();
+    let is_applied = change_policies_if(cluster, by, change.clone(), |it| condition(it) && has_effect(it)).await?;
+    let catalog = cluster.catalog();
+    let (revision, nodes) = (catalog.policies().revision(), catalog.nodes().map(|node| node.name.as_str()));
+    let warnings = advice::strangers(policies, &nodes.collect::<Vec<_>>());
+    Ok(PoliciesApplied { revision, policies: policies.len(), changed: is_applied && revision > before, warnings })
 }
 
 /// Whether the catalog has these policies, in the form in which that version stores them.

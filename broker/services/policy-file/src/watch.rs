@@ -27,7 +27,7 @@ use warren_config::{SourceError, read_text};
 use warren_policy::Policy;
 
 use crate::advice;
-use crate::apply::{apply, same_policies};
+use crate::apply::{apply_if, same_policies};
 use crate::file::{self, PolicyFile, PolicyFileError};
 
 /// The time between two checks of the file.
@@ -167,14 +167,17 @@ impl Watcher {
 
     async fn apply_if_changed(&mut self, cluster: &dyn CatalogAccess, file: &PolicyFile, hash: u64) {
         let path = self.path.display().to_string();
-        let never_any = cluster.catalog().policies().revision() == 0;
         let is_upgraded = cluster.catalog().deletes_policies_with_vhost();
-        let must_restore = is_upgraded
-            && !self.checked_after_upgrade
-            && self.handled == Some(hash)
-            && is_left_by_upgrade(&cluster.catalog(), &file.policies);
-        if must_restore || self.reload_requested || self.handled.map_or(never_any, |handled| handled != hash) {
-            match apply(cluster, events::BROKER, &file.policies).await {
+        let may_restore = is_upgraded && !self.checked_after_upgrade && self.handled == Some(hash);
+        let (handled, reload_requested) = (self.handled, self.reload_requested);
+        // This is evaluated again if the policies change before the file is applied.
+        let is_due = |catalog: &State| {
+            reload_requested
+                || handled.map_or(catalog.policies().revision() == 0, |handled| handled != hash)
+                || may_restore && is_left_by_upgrade(catalog, &file.policies)
+        };
+        if is_due(&cluster.catalog()) {
+            match apply_if(cluster, events::BROKER, &file.policies, is_due).await {
                 Ok(applied) => {
                     let notes = advice::warnings(&file.policies).into_iter().chain(applied.warnings);
                     notes.for_each(|warning| tracing::warn!(file = path, "{warning}"));

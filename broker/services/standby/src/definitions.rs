@@ -273,10 +273,9 @@ pub(crate) async fn copy(pair: Pair<'_>) -> Result<bool, StandbyError> {
 pub(crate) async fn propose(Pair { service, site, .. }: Pair<'_>, commands: Vec<Command>) -> Result<(), StandbyError> {
     let mut outcome = Ok(());
     for some in commands.chunks(MAX_IN_FLIGHT) {
-        site.still_holds(service)?;
-        let propose =
-            |command: &Command| service.cluster.propose(events::BROKER, refresh(&*service.cluster, command.clone()));
-        let proposed: JoinSet<_> = some.iter().map(propose).collect();
+        let guarded = some.iter().map(|command| site.guard(service, refresh(&*service.cluster, command.clone())));
+        let propose = |command| service.cluster.propose(events::BROKER, command);
+        let proposed: JoinSet<_> = guarded.collect::<Result<Vec<_>, _>>()?.into_iter().map(propose).collect();
         outcome = outcome.and(proposed.join_all().await.into_iter().try_for_each(|done| done.map(drop)));
     }
     Ok(outcome?)

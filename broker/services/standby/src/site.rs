@@ -1,8 +1,9 @@
 //! A site's role, as stored in its catalog.
 
 use serde::{Deserialize, Serialize};
+use warren_broker::update::update;
 use warren_catalog::standby::key;
-use warren_catalog::{Command, State};
+use warren_catalog::{Command, State, Subject};
 use warren_http_client::model::{Role, SiteAccess, SiteName};
 
 use crate::Standby;
@@ -56,14 +57,26 @@ impl Site {
         holds.then_some(()).ok_or(StandbyError::RoleChanged)
     }
 
+    /// Wraps a command so that the catalog refuses it once the role has changed.
+    pub(crate) fn guard(&self, service: &Standby, command: Command) -> Result<Command, StandbyError> {
+        let catalog = service.cluster.catalog();
+        let holds = Self::of(&catalog) == *self;
+        holds.then(|| catalog.if_unchanged(&Subject::Parameter(key()), command)).ok_or(StandbyError::RoleChanged)
+    }
+
     /// Commits a new role.
     pub(crate) async fn change(&self, service: &Standby, by: &str, to: Self) -> Result<(), StandbyError> {
         if service.cluster.catalog().version() < MIN_CATALOG_VERSION {
             return Err(StandbyError::Unsupported);
         }
-        self.still_holds(service)?;
-        let value = serde_json::to_string(&to)?;
-        service.cluster.propose(by, Command::SetParameter { key: key(), value }).await?;
+        let (set, mut is_retry) = (Command::SetParameter { key: key(), value: serde_json::to_string(&to)? }, false);
+        let plan = |catalog: &State| match (Self::of(catalog), std::mem::replace(&mut is_retry, true)) {
+            (current, _) if current == *self => Ok(Some(set.clone())),
+            // An attempt whose answer was lost has succeeded.
+            (current, true) if current == to => Ok(None),
+            _ => Err(StandbyError::RoleChanged),
+        };
+        update(&*service.cluster, by, Subject::Parameter(key()), plan).await?;
         tracing::info!(role = ?to.role, epoch = to.epoch, user = by, "this site's role is set");
         Ok(())
     }

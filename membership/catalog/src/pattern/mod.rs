@@ -193,18 +193,22 @@ impl State {
                 [&permissions.configure, &permissions.write, &permissions.read].map(Pattern::source).into()
             }
             Command::SetTopicPermissions { permissions, .. } => permissions.expanded().map(Pattern::source).into(),
-            Command::ApplyPolicies { policies, .. } => {
-                let upstreams = policies.iter().filter_map(|policy| match &policy.link {
-                    Some(Link::UpstreamPattern(pattern)) => Some(pattern.as_str()),
-                    _ => None,
-                });
-                policies.iter().map(|policy| policy.pattern.as_str()).chain(upstreams).collect()
-            }
+            Command::ApplyPolicies { policies, .. } => policies.iter().flat_map(sources_of).collect(),
+            Command::ChangePolicies(change) => change.set.iter().flat_map(|(policy, _)| sources_of(policy)).collect(),
             _ => Vec::new(),
         };
         let is_new = |source: &&str| Compiled::untranslated(source).is_err() && Compiled::new(source).is_ok();
         sources.into_iter().find(is_new).map_or(Ok(()), |source| Err(UnsupportedPattern(source.to_owned())))
     }
+}
+
+/// The patterns in a policy.
+fn sources_of(policy: &warren_policy::Policy) -> impl Iterator<Item = &str> {
+    let upstreams = match &policy.link {
+        Some(Link::UpstreamPattern(pattern)) => Some(pattern.as_str()),
+        _ => None,
+    };
+    std::iter::once(policy.pattern.as_str()).chain(upstreams)
 }
 
 impl PartialEq for Pattern {

@@ -1,6 +1,7 @@
 //! A small cluster state to apply commands to. The tests are grouped by topic.
 
 mod balance;
+mod conditional;
 mod coordinator;
 mod damage;
 mod deduplication;

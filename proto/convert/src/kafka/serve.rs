@@ -43,7 +43,13 @@ impl Served {
     ///
     /// # Errors
     /// The message is a batch that cannot be read. It is left out, because it would block the consumer.
-    pub fn push(&mut self, offset: u64, timestamp: i64, message: Message, scratch: &mut BytesMut) -> Result<(), Malformed> {
+    pub fn push(
+        &mut self,
+        offset: u64,
+        timestamp: i64,
+        message: Message,
+        scratch: &mut BytesMut,
+    ) -> Result<(), Malformed> {
         if message.envelope.format() == Format::KAFKA_BATCH {
             let batch = Batch::parse(message.body).map_err(super::malformed)?;
             self.close();

@@ -49,14 +49,15 @@ fn metadata(context: &Context) -> Value {
     ["description", "tags", "default-queue-type"].into_iter().filter_map(given).collect()
 }
 
-/// The API clears the description and the tags unless a request repeats them.
+/// The API clears the description and the tags unless a request keeps them. Nodes of earlier releases ignore `keep`, so
+/// the request also repeats them.
 fn put(context: &Context, name: &str, current: &Value, changes: &Value) -> Result {
     let mut body = changes.clone();
-    for (field, value) in current.as_object().into_iter().flatten() {
-        if ["description", "tags"].contains(&field.as_str()) && changes.get(field).is_none() {
-            body[field] = value.clone();
-        }
+    let kept: Vec<&str> = ["description", "tags"].into_iter().filter(|field| changes.get(field).is_none()).collect();
+    for (field, value) in kept.iter().filter_map(|field| Some((field, current.get(field)?))) {
+        body[field] = value.clone();
     }
+    body["keep"] = kept.into();
     context.node.put(&api("vhosts", &[name])?, &body)
 }
 

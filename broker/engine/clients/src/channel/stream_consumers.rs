@@ -69,8 +69,7 @@ impl StreamConsumer {
                 self.unacked += 1;
                 return Some(Next::Message(first, message, true));
             }
-            let messages =
-                batch::split(&message).map_err(|error| skipped(first, error));
+            let messages = batch::split(&message).map_err(|error| skipped(first, error));
             let messages = messages.into_iter().flatten().map(|(nth, it)| (Offset(first.0 + u64::from(nth)), it));
             let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
             let matches = |message: &Message| self.selector.as_ref().is_none_or(|it| select::matches(it, message, now));
@@ -171,7 +170,9 @@ impl Channel {
     fn deliver_stored(&mut self, ctx: &mut Context, sink: &mut impl Sink, consumer: u64) {
         let Some(queue) = self.consumers.get(&consumer).map(|consumer| consumer.queue) else { return };
         while self.has_room(sink)
-            && let Some(next) = self.streams.consumers.get_mut(&consumer).and_then(|reader| reader.next(|offset, error| ctx.broker().incidents().skipped(queue, offset, "a consumer", error)))
+            && let Some(next) = self.streams.consumers.get_mut(&consumer).and_then(|reader| {
+                reader.next(|offset, error| ctx.broker().incidents().skipped(queue, offset, "a consumer", error))
+            })
         {
             let Next::Message(offset, mut message, is_last) = next else {
                 let key = ctx.consumer_key(self.number, consumer);

@@ -103,6 +103,10 @@ fn said(catalog: &State, command: &Command) -> Vec<Event> {
             vec![Event::new("parameter.cleared", parameter(key))]
         }
         Command::ApplyPolicies { policies, .. } => policies_changed(catalog, policies),
+        Command::ChangePolicies(change) => {
+            change.result(catalog).map(|policies| policies_changed(catalog, &policies)).unwrap_or_default()
+        }
+        Command::Conditional { command, .. } => said(catalog, command),
         _ => Vec::new(),
     }
 }

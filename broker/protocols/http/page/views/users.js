@@ -69,10 +69,8 @@ export function edit(user) {
     verb: user ? 'Save' : 'Add user',
     done: ({ name }) => (user ? `User ${user.name} updated` : `User ${name} added`),
     act: async ({ name = user?.name, password, tag, vhost }) => {
-      const known =
-        user && !password
-          ? { password_hash: user.password_hash, hashing_algorithm: user.hashing_algorithm }
-          : { password };
+      // With `create: false`, the node keeps the current password.
+      const known = user && !password ? { create: false } : { password };
       await ask('PUT', path`users/${name}`, { body: { ...known, tags: tag } });
       if (vhost)
         await ask('PUT', path`permissions/${vhost}/${name}`, { body: { configure: '.*', write: '.*', read: '.*' } });

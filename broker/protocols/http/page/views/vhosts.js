@@ -42,7 +42,7 @@ export const edit = (one) =>
     verb: one ? 'Save' : 'Add virtual host',
     done: ({ name }) => (one ? `Virtual host ${one.name} updated` : `Virtual host ${name} added`),
     act: async ({ name = one?.name, ...body }) => {
-      await ask('PUT', path`vhosts/${name}`, { body: { ...body, tags: one?.tags ?? [] } });
+      await ask('PUT', path`vhosts/${name}`, { body: { ...body, keep: ['tags'] } });
       if (!who.vhosts.includes(name)) who.vhosts.push(name);
     },
   });

@@ -26,7 +26,8 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use warren_broker::auth::Identity;
-use warren_catalog::{Command, ParameterKey, State};
+use warren_broker::update::update;
+use warren_catalog::{Command, ParameterKey, State, Subject};
 use warren_definitions::policies::COMPONENT;
 
 use crate::error::ApiError;
@@ -200,9 +201,10 @@ pub(crate) async fn begin(
         if version < 2 {
             return Err(ApiError::unavailable("the management page requires all nodes to run this version of Warren"));
         }
-        // If two nodes do this at once, the later secret counts, and one user has to log in again.
-        let value = format!("\"{}{}\"", random()?, random()?);
-        api.cluster.propose("", Command::SetParameter { key: key("secret"), value }).await?;
+        let set = Command::SetParameter { key: key("secret"), value: format!("\"{}{}\"", random()?, random()?) };
+        // Replacing the secret of a concurrent login would end its session.
+        let plan = |catalog: &State| Ok(secret(catalog).is_none().then(|| set.clone()));
+        update::<ApiError>(&*api.cluster, "", Subject::Parameter(key("secret")), plan).await?;
     }
     let mut session = Session { user: user.name.clone(), id: random()?, since: now(), seen: now(), sealed: None };
     let cookie = {

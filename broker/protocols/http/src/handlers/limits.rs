@@ -7,7 +7,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
-use warren_catalog::{Command, UserLimits, VhostLimits};
+use warren_broker::update::update;
+use warren_catalog::{Command, State, Subject, UserLimits, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_definitions::limits::{amend_user, amend_vhost, of_user, of_vhost};
 
@@ -90,8 +91,11 @@ pub(crate) trait Limits {
     /// The names of the limits.
     const FIELDS: &[Field];
 
+    /// The part of the catalog that holds the limits of `name`.
+    fn subject(name: String) -> Subject;
+
     /// The command that applies `wanted` to the current limits of `name`.
-    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError>;
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError>;
 
     /// The command that removes all limits.
     fn clear(name: String) -> Command;
@@ -100,8 +104,12 @@ pub(crate) trait Limits {
 impl Limits for VhostLimits {
     const FIELDS: &[Field] = PUT_VHOST;
 
-    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
-        let known = api.cluster.catalog().vhost(&name).map(|vhost| vhost.limits);
+    fn subject(name: String) -> Subject {
+        Subject::VhostLimits(name)
+    }
+
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+        let known = catalog.vhost(&name).map(|vhost| vhost.limits);
         let mut limits = known.map_err(|_| ApiError::not_found("vhost_not_found"))?;
         amend_vhost(wanted, &mut limits)?;
         Ok(Command::LimitVhost { name, limits })
@@ -115,8 +123,12 @@ impl Limits for VhostLimits {
 impl Limits for UserLimits {
     const FIELDS: &[Field] = PUT_USER;
 
-    fn amend(api: &Api, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
-        let known = api.cluster.catalog().user(&name).map(|user| user.limits);
+    fn subject(name: String) -> Subject {
+        Subject::User(name)
+    }
+
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+        let known = catalog.user(&name).map(|user| user.limits);
         let mut limits = known.ok_or_else(|| ApiError::bad_request(format!("no_such_user: {name}")))?;
         amend_user(wanted, &mut limits)?;
         Ok(Command::LimitUser { name, limits })
@@ -134,7 +146,8 @@ pub(crate) async fn change<L: Limits>(
     name: String,
     wanted: &Map<String, Value>,
 ) -> Result<StatusCode, ApiError> {
-    api.cluster.propose(by, L::amend(api, name, wanted)?).await?;
+    let plan = |catalog: &State| L::amend(catalog, name.clone(), wanted).map(Some);
+    update(&*api.cluster, by, L::subject(name.clone()), plan).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

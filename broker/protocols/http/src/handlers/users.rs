@@ -9,8 +9,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
 use warren_broker::passwords::hash;
+use warren_broker::update::update;
 use warren_broker::{hashes, scram};
-use warren_catalog::{Command, Permissions, TopicPermissions, User as Known};
+use warren_catalog::{Command, Permissions, State, Subject, TopicPermissions, User as Known, UserLimits};
 use warren_definitions::fields::{Body, Field, Kind, required};
 use warren_definitions::{limits, permissions, users};
 use warren_http_client::model::{PermissionsView, TopicsView, UserRow};
@@ -94,16 +95,7 @@ pub(crate) async fn put(
     bytes: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let body = Body::read(&bytes, users::FIELDS)?;
-    if body.has("create") {
-        let is_there = api.cluster.catalog().user(&name).is_some();
-        match (is_there, body.flag("create")) {
-            (true, true) => {
-                return Err(ApiError::new(StatusCode::CONFLICT, "exists", format!("user '{name}' exists already")));
-            }
-            (false, false) => return Err(ApiError::not_found(format!("no user '{name}'"))),
-            _ => {}
-        }
-    } else if body.texts("tags").is_none() {
+    if !body.has("create") && body.texts("tags").is_none() {
         return Err(ApiError::bad_request("tags_not_present"));
     }
     let is_new = make(&api, &user.name, &name, &body).await?;
@@ -112,47 +104,66 @@ pub(crate) async fn put(
 
 /// Creates or changes a user, and returns whether it is new.
 pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result<bool, ApiError> {
-    let known = api.cluster.catalog().user(name).cloned();
-    // A request without a password keeps the old one in Warren's form, and removes it in
-    // RabbitMQ's.
-    let keeps = body.has("create");
-    let password_hash = match (body.text("password"), body.text("password_hash")) {
+    let given = match (body.text("password"), body.text("password_hash")) {
         (Some(_), Some(_)) => return Err(ApiError::bad_request("both_password_and_password_hash_are_provided")),
-        (Some(password), None) => hash(password.to_owned(), scram::is_enabled(&*api.cluster))
-            .await
-            .map_err(|error| ApiError::bad_request(error.to_string()))?,
+        (Some(password), None) => {
+            let hashed = hash(password.to_owned(), scram::is_enabled(&*api.cluster)).await;
+            Some(hashed.map_err(|error| ApiError::bad_request(error.to_string()))?)
+        }
         (None, Some(hash)) => {
             let kept = hashes::keep(hash, body.text("hashing_algorithm"));
-            kept.map_err(|error| ApiError::bad_request(error.to_string()))?
+            Some(kept.map_err(|error| ApiError::bad_request(error.to_string()))?)
         }
-        (None, None) => match &known {
-            Some(user) if keeps => user.password_hash.clone(),
-            None if keeps => return Err(ApiError::bad_request("a new user needs a password")),
-            _ => String::new(),
-        },
-    };
-    let tags: BTreeSet<String> = match body.texts("tags") {
-        Some(tags) => tags.into_iter().collect(),
-        None => known.as_ref().map(|user| user.tags.clone()).unwrap_or_default(),
+        (None, None) => None,
     };
     // Everything is checked before anything is changed.
-    let mut wanted = known.as_ref().map(|user| user.limits).unwrap_or_default();
-    limits::amend_user(&body.object("limits"), &mut wanted)?;
+    let wanted = body.object("limits");
+    limits::amend_user(&wanted, &mut UserLimits::default())?;
     let mut permitted = Vec::new();
     for (vhost, may) in body.object("permissions") {
         let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions must be objects")) };
         permitted.push((vhost, permissions::read(&Body::of(may, permissions::FIELDS)?)?));
     }
-    api.cluster.propose(by, Command::PutUser { name: name.to_owned(), password_hash, tags }).await?;
-    if known.as_ref().map(|user| user.limits).unwrap_or_default() != wanted {
-        api.cluster.propose(by, Command::LimitUser { name: name.to_owned(), limits: wanted }).await?;
+    let mut is_new = false;
+    let plan = |catalog: &State| {
+        let known = catalog.user(name);
+        // An attempt whose answer was lost may have created the user.
+        if is_new && known.is_some_and(|user| Some(&user.password_hash) == given.as_ref()) {
+            return Ok(None);
+        }
+        is_new = known.is_none();
+        put_user(name, known, body, given.as_deref()).map(Some)
+    };
+    update(&*api.cluster, by, Subject::User(name.to_owned()), plan).await?;
+    if !wanted.is_empty() {
+        super::limits::change::<UserLimits>(api, by, name.to_owned(), &wanted).await?;
     }
-    if known.is_none() {
+    if is_new {
         for (vhost, permissions) in permitted {
             permit(api, by, name, vhost, permissions).await?;
         }
     }
-    Ok(known.is_none())
+    Ok(is_new)
+}
+
+/// The command for a request, which keeps what the request leaves out. `given` is the hash of its password.
+fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>) -> Result<Command, ApiError> {
+    // A request without a password keeps the old one in Warren's form, and removes it in RabbitMQ's.
+    let creates = body.has("create").then(|| body.flag("create"));
+    let password_hash = match (creates, known) {
+        (Some(true), Some(_)) => {
+            return Err(ApiError::new(StatusCode::CONFLICT, "exists", format!("user '{name}' exists already")));
+        }
+        (Some(false), None) => return Err(ApiError::not_found(format!("no user '{name}'"))),
+        (Some(true), None) => given.ok_or_else(|| ApiError::bad_request("a new user needs a password"))?,
+        (Some(false), Some(user)) => given.unwrap_or(&user.password_hash),
+        (None, _) => given.unwrap_or_default(),
+    };
+    let tags: BTreeSet<String> = match body.texts("tags") {
+        Some(tags) => tags.into_iter().collect(),
+        None => known.map(|user| user.tags.clone()).unwrap_or_default(),
+    };
+    Ok(Command::PutUser { name: name.to_owned(), password_hash: password_hash.to_owned(), tags })
 }
 
 async fn permit(api: &Api, by: &str, user: &str, vhost: String, permissions: Permissions) -> Result<(), ApiError> {

@@ -7,6 +7,7 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Map, Value, json};
+use warren_broker::update::update;
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Command, Permissions, State};
 use warren_definitions::fields::Body;
@@ -77,15 +78,16 @@ pub(crate) async fn put(
 /// Creates a virtual host or changes its metadata, and returns whether it is new. The creator of a
 /// new one gets all permissions there.
 pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> Result<bool, ApiError> {
-    let (is_new, before) = {
-        let catalog = api.cluster.catalog();
-        (catalog.vhost(name).is_err(), Metadata::of(&catalog, name))
-    };
-    let metadata = vhosts::read(body, &before)?;
+    let is_new = api.cluster.catalog().vhost(name).is_err();
+    // An invalid request must not create the virtual host.
+    vhosts::read(body, &Metadata::default())?;
     api.cluster.propose(&user.name, Command::PutVhost { name: name.to_owned() }).await?;
-    if metadata != before {
-        api.cluster.propose(&user.name, metadata.keep(name)).await?;
-    }
+    let plan = |catalog: &State| {
+        let before = Metadata::of(catalog, name);
+        let metadata = vhosts::read(body, &before)?;
+        Ok::<_, ApiError>((metadata != before).then(|| metadata.keep(name)))
+    };
+    update(&*api.cluster, &user.name, Metadata::subject(name), plan).await?;
     // An access token carries its own permissions.
     if is_new && user.is_internal() {
         let permissions = Permissions::all();
@@ -100,25 +102,24 @@ pub(crate) async fn delete(
     Shared(api): Shared<Api>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    {
-        let catalog = api.cluster.catalog();
+    let plan = |catalog: &State| {
         catalog.vhost(&name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
-        if Metadata::of(&catalog, &name).protected {
+        if Metadata::of(catalog, &name).protected {
             let reason = format!("vhost '{name}' is protected from deletion");
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", reason));
         }
-    }
-    api.cluster.propose(&user.name, Command::DeleteVhost { name }).await?;
+        Ok(Some(Command::DeleteVhost { name: name.clone() }))
+    };
+    update(&*api.cluster, &user.name, Metadata::subject(&name), plan).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn protect(api: &Api, by: &str, name: &str, protected: bool) -> Result<StatusCode, ApiError> {
-    let metadata = {
-        let catalog = api.cluster.catalog();
+    let plan = |catalog: &State| {
         catalog.vhost(name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
-        Metadata { protected, ..Metadata::of(&catalog, name) }
+        Ok::<_, ApiError>(Some(Metadata { protected, ..Metadata::of(catalog, name) }.keep(name)))
     };
-    api.cluster.propose(by, metadata.keep(name)).await?;
+    update(&*api.cluster, by, Metadata::subject(name), plan).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -6,8 +6,8 @@ use crate::auth::access::{
 };
 use crate::auth::sessions;
 use crate::handlers::{
-    about, backup, balance, connectivity, definitions, degraded, drills, incidents, leaders, nodes, overview, parameters, spans,
-    timeline,
+    about, backup, balance, connectivity, definitions, degraded, drills, incidents, leaders, nodes, overview,
+    parameters, spans, timeline,
 };
 use crate::listing::LIST;
 use crate::routes::operations::Operations;
@@ -100,7 +100,12 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/incidents", MONITORING, "Unacknowledged integrity incidents of all nodes", incidents::list)
         .delete("/api/incidents/{id}", ADMINISTRATOR, "Acknowledges an incident", incidents::acknowledge)
         .get(incidents::LOCAL, PEER_MONITORING, "Internal: this node's incidents", incidents::local)
-        .delete(incidents::LOCAL_ONE, PEER_ADMINISTRATOR, "Internal: acknowledges an incident of this node", incidents::acknowledge_local)
+        .delete(
+            incidents::LOCAL_ONE,
+            PEER_ADMINISTRATOR,
+            "Internal: acknowledges an incident of this node",
+            incidents::acknowledge_local,
+        )
         .get("/api/drills", MONITORING, "Lists the drills of a test cluster", drills::list)
         .get("/api/drills/{drill}", MONITORING, "The progress and result of a drill, by its id", drills::one)
         .post("/api/drills/{drill}", ADMINISTRATOR, "Starts a drill by its name; kills or freezes nodes", drills::start)

@@ -1,5 +1,7 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
+use warren_broker::update::update;
+use warren_catalog::{State, Subject};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::describe_configs::{Config, Synonym};
 use warren_kafka::messages::{
@@ -8,7 +10,7 @@ use warren_kafka::messages::{
 
 use super::settings::{CLEANUP_POLICY, KEYS, Key, Kind, MAX_MESSAGE_BYTES, Settings, items};
 use crate::error::Failure;
-use crate::session::{Call, Session, check_visible};
+use crate::session::{Call, Session, check_visible, unknown_topic};
 
 /// The values of `config_source`.
 const SOURCE_TOPIC: i8 = 1;
@@ -107,16 +109,25 @@ async fn alter(
     session: &Session,
     (resource_type, resource_name): (i8, String),
     validate_only: bool,
-    change: impl FnOnce(Settings) -> Result<Settings, Failure>,
+    change: impl Fn(Settings) -> Result<Settings, Failure>,
 ) -> alter_configs::ResourceResult {
     let result = async {
         if resource_type != RESOURCE_TOPIC {
             return Err(Failure::new(ErrorCode::INVALID_REQUEST, "only the configuration of topics can be changed"));
         }
         let topic = session.topic(&resource_name)?;
-        let settings = change(Settings::of(&topic.partitions[0].arguments))?;
-        let command = session.operate(|ops| ops.alter_topic(&topic, |arguments| settings.apply(arguments))).await?;
-        if validate_only { Ok(()) } else { session.propose(command).await.map(drop) }
+        change(Settings::of(&topic.partitions[0].arguments))?;
+        // This asks the authorization backends, whose answers the update reuses.
+        session.operate(|ops| ops.alter_topic(&topic, |_| ())).await?;
+        let plan = |catalog: &State| {
+            let ops = session.operations(catalog);
+            let current = ops.topic(&resource_name).ok_or_else(|| unknown_topic(&resource_name))?;
+            let settings = change(Settings::of(&current.partitions[0].arguments))?;
+            let command = ops.alter_topic(&current, |arguments| settings.apply(arguments))?;
+            Ok::<_, Failure>((!validate_only).then_some(command))
+        };
+        let subject = Subject::QueueArguments(session.access.vhost.clone(), topic.partitions[0].stream.clone());
+        update(session.broker(), &session.access.user, subject, plan).await.map(drop)
     };
     let (error_code, error_message) = Failure::fields(&result.await);
     alter_configs::ResourceResult { error_code, error_message, resource_type, resource_name }

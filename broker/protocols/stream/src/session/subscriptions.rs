@@ -244,7 +244,8 @@ impl Session {
         while std::mem::take(&mut has_more) && out.len() < context.settings().output_budget / 2 {
             for (id, subscription) in self.work.subscriptions.iter_mut().filter(|(_, it)| it.report.credit > 0) {
                 let committed = self.wants_committed.then_some(subscription.committed);
-                let skipped = |offset, error| subscription.stream.report_skipped(offset, "a stream subscription", error);
+                let skipped =
+                    |offset, error| subscription.stream.report_skipped(offset, "a stream subscription", error);
                 if let Some(chunk) = subscription.chunks.deliver(out, *id, committed, max_chunk, skipped) {
                     let report = &mut subscription.report;
                     report.credit -= 1;

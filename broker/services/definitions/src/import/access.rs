@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::hashes::{self, ForeignHashError};
 use warren_broker::passwords;
 use warren_broker::vhosts::Metadata;
-use warren_catalog::{Command, TopicPermissions};
+use warren_catalog::{Command, Subject, TopicPermissions};
 
 use super::defects::UnboundTopics;
 use super::{EntryError, Import, NAMED};
@@ -34,13 +34,15 @@ impl Import {
         let limits = row.remove("limits");
         let body = Body::of(row, &[&[NAMED], vhosts::FIELDS].concat())?;
         let name = body.text("name").ok_or_else(|| InputError::MissingFields(vec!["name"]))?.to_owned();
-        let metadata = vhosts::read(&body, &Metadata::of(&self.trial, &name))?;
-        let is_new = self.trial.vhost(&name).is_err();
+        // An invalid entry must not create its vhost.
+        vhosts::read(&body, &Metadata::default())?;
+        let (is_new, vhost) = (self.trial.vhost(&name).is_err(), name.clone());
         self.stage(location, Command::PutVhost { name: name.clone() });
-        if is_new || metadata != Metadata::of(&self.trial, &name) {
-            self.next_phase();
-            self.stage(location, metadata.keep(&name));
-        }
+        self.stage_update(location, Metadata::subject(&name), move |catalog| {
+            let before = Metadata::of(catalog, &vhost);
+            let metadata = vhosts::read(&body, &before)?;
+            Ok((is_new || metadata != before).then(|| metadata.keep(&vhost)))
+        })?;
         if let Some(Value::Object(wanted)) = limits {
             self.limits.push((location, name, wanted));
         }
@@ -57,18 +59,25 @@ impl Import {
         let password_hash = self.password_hash(&name, &body, location).await?;
         let tags: BTreeSet<String> = body.texts("tags").unwrap_or_default().into_iter().collect();
         let known = self.trial.user(&name);
-        let is_same = known.is_some_and(|user| user.password_hash == password_hash && user.tags == tags);
-        let before = known.map(|user| user.limits).unwrap_or_default();
-        if !is_same {
+        let subject = Subject::User(name.clone());
+        if known.is_some_and(|user| user.password_hash == password_hash) {
+            // The entry keeps the password, so it must not undo a concurrent change of it.
+            let name = name.clone();
+            self.stage_update(location, subject.clone(), move |catalog| {
+                let changed = catalog.user(&name).filter(|user| user.tags != tags);
+                let (name, tags) = (name.clone(), tags.clone());
+                Ok(changed.map(|user| Command::PutUser { name, password_hash: user.password_hash.clone(), tags }))
+            })?;
+        } else {
             self.stage(location, Command::PutUser { name: name.clone(), password_hash, tags });
         }
-        let mut limits = before;
-        limits::amend_user(&body.object("limits"), &mut limits)?;
-        if limits != before {
-            self.next_phase();
-            self.stage(location, Command::LimitUser { name, limits });
-        }
-        Ok(())
+        let wanted = body.object("limits");
+        self.stage_update(location, subject, move |catalog| {
+            let before = catalog.user(&name).map(|user| user.limits).unwrap_or_default();
+            let mut limits = before;
+            limits::amend_user(&wanted, &mut limits)?;
+            Ok((limits != before).then(|| Command::LimitUser { name: name.clone(), limits }))
+        })
     }
 
     /// The hash to store for a user. It is empty if the user cannot log in with a password.

@@ -4,17 +4,20 @@
 //! An entry that RabbitMQ skips is skipped here too, with a note, so that the same file starts both brokers.
 
 mod access;
+mod apply;
 mod defects;
 mod settings;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod topology;
 
 use std::collections::BTreeMap;
 use std::error::Error;
 
 use serde_json::{Map, Value, json};
-use tokio::task::JoinSet;
 use warren_broker::events;
-use warren_catalog::{Command, DeclareExchange, DeclareQueue, Owner, PartitionCommand, Pattern, Refusal, State};
+use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::Policy;
 use warren_service::Cluster;
@@ -24,11 +27,10 @@ use crate::export::EXPORTED_BY;
 use crate::fields::{Field, Kind, required};
 use crate::limits;
 use crate::location::{Location, Locations};
+use apply::Step;
+pub use apply::refresh;
 use defects::UnboundTopics;
 use settings::is_operators;
-
-/// How many changes are proposed concurrently.
-const MAX_IN_FLIGHT: usize = 256;
 
 /// The lists in a file, in the order in which they are imported.
 const KINDS: [&str; 10] = [
@@ -46,13 +48,6 @@ const KINDS: [&str; 10] = [
 ];
 
 const NAMED: Field = required("name", Kind::Text, "its name");
-/// Policies by vhost, name, and whether they are operator policies.
-type PolicySet = BTreeMap<(String, String, bool), Policy>;
-
-fn policy_set(catalog: &State) -> PolicySet {
-    let key = |policy: &Policy| (policy.vhost.clone(), policy.name.clone(), policy.operator);
-    catalog.policies().iter().map(|policy| (key(policy), policy.clone())).collect()
-}
 
 /// An error in one entry of a file. It is reported with the entry's location.
 #[derive(Debug, thiserror::Error)]
@@ -89,11 +84,12 @@ pub async fn load(cluster: &dyn Cluster, text: String) -> Result<Imported, Impor
 /// Definitions that were validated against a copy of the catalog, and are ready to be applied.
 pub struct Import {
     locations: Locations,
-    /// The commands for the cluster, in phases. Within a phase their order does not matter.
-    phases: Vec<Vec<Command>>,
+    /// The changes for the cluster, in phases. Within a phase their order does not matter.
+    phases: Vec<Vec<Step>>,
     report: Imported,
     trial: State,
-    policies: PolicySet,
+    /// The policies that differ from those in effect, each with its written form.
+    policies: BTreeMap<ParameterKey, (Policy, Option<String>)>,
     /// The owner as whom queues and exchanges are declared.
     owner: Owner,
     cluster: String,
@@ -118,14 +114,13 @@ impl Import {
         let parsed: Value = serde_json::from_str(text).map_err(|error| ImportError::NotJson(error.to_string()))?;
         let Value::Object(mut all) = parsed else { return Err(ImportError::NotJson("expected an object".to_owned())) };
         let trial = cluster.catalog().clone();
-        let policies = policy_set(&trial);
         let owner = Owner { process: cluster.process(), connection: 0 };
         let mut plan = Self {
             locations: Locations::of(text),
             phases: Vec::new(),
             report: Imported::default(),
             trial,
-            policies,
+            policies: BTreeMap::new(),
             owner,
             cluster: cluster.configured_name().to_owned(),
             only: only.map(str::to_owned),
@@ -177,14 +172,14 @@ impl Import {
                         plan.reject(location, &error.to_string());
                     }
                 }
-                plan.put_policies(cluster);
+                plan.put_policies();
             }
         }
         plan.note_unknown_lists(&all);
         plan.next_phase();
         plan.bind_topic_permissions();
         for (location, vhost, wanted) in std::mem::take(&mut plan.limits) {
-            if let Err(error) = plan.limit(&vhost, &wanted, location) {
+            if let Err(error) = plan.limit(vhost, wanted, location) {
                 plan.reject(location, &error.to_string());
             }
         }
@@ -253,21 +248,47 @@ impl Import {
     /// Applies a command to the copy of the catalog, and keeps it for the cluster if it changes
     /// anything. An existing object with other properties is left unchanged.
     fn stage(&mut self, location: Location, command: Command) {
-        if let Err(error) = self.trial.check_pattern_support(&command) {
-            return self.reject(location, &error.to_string());
+        if self.try_out(location, &command) {
+            self.push(Step::Command(location, command));
         }
-        let (result, changes) = self.trial.apply(&command);
-        match result {
-            Ok(_) if changes.is_empty() => {}
-            Ok(_) => {
-                if let Some(phase) = self.phases.last_mut() {
-                    phase.push(command);
-                }
-            }
-            Err(refusal @ Refusal::Inequivalent(_)) => {
-                self.note(location, format!("already exists and is left unchanged: {refusal}"));
-            }
-            Err(refusal) => self.reject(location, &refusal.to_string()),
+    }
+
+    /// Like [`Self::stage`], for a command that keeps parts of its subject. It is computed again when it is applied.
+    fn stage_update(
+        &mut self,
+        location: Location,
+        subject: Subject,
+        plan: impl Fn(&State) -> Result<Option<Command>, InputError> + Send + Sync + 'static,
+    ) -> Result<(), EntryError> {
+        if plan(&self.trial)?.is_some_and(|command| self.try_out(location, &command)) {
+            // The subject may be created in the current phase.
+            self.next_phase();
+            self.push(Step::Update(subject, Box::new(plan)));
+        }
+        Ok(())
+    }
+
+    /// Applies a command to the copy of the catalog. Returns whether it changes anything.
+    fn try_out(&mut self, location: Location, command: &Command) -> bool {
+        if let Err(error) = self.trial.check_pattern_support(command) {
+            self.reject(location, &error.to_string());
+            return false;
+        }
+        match self.trial.apply(command) {
+            (Ok(_), changes) => return !changes.is_empty(),
+            (Err(refusal @ Refusal::Inequivalent(_)), _) => self.note_inequivalent(location, &refusal),
+            (Err(refusal), _) => self.reject(location, &refusal.to_string()),
+        }
+        false
+    }
+
+    fn note_inequivalent(&mut self, location: Location, refusal: &Refusal) {
+        self.note(location, format!("already exists and is left unchanged: {refusal}"));
+    }
+
+    fn push(&mut self, step: Step) {
+        if let Some(phase) = self.phases.last_mut() {
+            phase.push(step);
         }
     }
 
@@ -303,67 +324,18 @@ impl Import {
         Ok(())
     }
 
-    fn limit(&mut self, vhost: &str, wanted: &Map<String, Value>, location: Location) -> Result<(), EntryError> {
-        let before = self.trial.vhost(vhost)?.limits;
-        let mut limits = before;
-        limits::amend_vhost(wanted, &mut limits)?;
-        if limits != before {
-            self.stage(location, Command::LimitVhost { name: vhost.to_owned(), limits });
-        }
-        Ok(())
+    fn limit(&mut self, vhost: String, wanted: Map<String, Value>, location: Location) -> Result<(), EntryError> {
+        self.trial.vhost(&vhost)?;
+        self.stage_update(location, Subject::VhostLimits(vhost.clone()), move |catalog| {
+            let before = catalog.vhost(&vhost).map(|vhost| vhost.limits).unwrap_or_default();
+            let mut limits = before;
+            limits::amend_vhost(&wanted, &mut limits)?;
+            Ok((limits != before).then(|| Command::LimitVhost { name: vhost.clone(), limits }))
+        })
     }
 
     /// Begins a phase for commands that depend on earlier ones.
     fn next_phase(&mut self) {
         self.phases.push(Vec::new());
-    }
-
-    /// Applies the valid entries to the cluster, and counts the changes. The caller logs the report's warnings.
-    ///
-    /// # Errors
-    /// The cluster does not answer, or something has changed since the definitions were tried.
-    pub async fn apply(self, cluster: &dyn Cluster, by: &str) -> Result<Imported, ImportError> {
-        let mut report = self.report;
-        for phase in self.phases {
-            let mut waiting = JoinSet::new();
-            for command in phase {
-                if waiting.len() >= MAX_IN_FLIGHT
-                    && let Some(Ok(result)) = waiting.join_next().await
-                {
-                    result?;
-                }
-                report.changes += 1;
-                waiting.spawn(cluster.propose(by, refresh(cluster, command)));
-            }
-            while let Some(result) = waiting.join_next().await {
-                if let Ok(result) = result {
-                    result?;
-                }
-            }
-        }
-        Ok(report)
-    }
-}
-
-/// Updates the parts of a command that depend on when and where it is proposed.
-pub fn refresh(cluster: &dyn Cluster, command: Command) -> Command {
-    let owner = Owner { process: cluster.process(), connection: 0 };
-    match command {
-        Command::DeclareQueue(declare) => {
-            Command::DeclareQueue(DeclareQueue { owner, live: cluster.live(), ..declare })
-        }
-        Command::DeclareExchange(declare) => {
-            Command::DeclareExchange(DeclareExchange { owner, live: cluster.live(), ..declare })
-        }
-        Command::Partitions(PartitionCommand::Add { vhost, name, count, .. }) => {
-            Command::Partitions(PartitionCommand::Add { vhost, name, count, live: cluster.live() })
-        }
-        Command::DeclareMqttStateStream { vhost, .. } => {
-            Command::DeclareMqttStateStream { vhost, process: owner.process, live: cluster.live() }
-        }
-        Command::ApplyPolicies { policies, .. } => {
-            Command::ApplyPolicies { revision: cluster.catalog().policies().revision() + 1, policies }
-        }
-        other => other,
     }
 }

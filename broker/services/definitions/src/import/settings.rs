@@ -3,12 +3,13 @@
 use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
-use warren_catalog::{Command, ParameterKey};
+use warren_catalog::policy_change::key_of;
+use warren_catalog::{Command, ParameterKey, PolicyChange, Removal};
 use warren_links::ParameterError;
 use warren_policy::Policy;
-use warren_service::{Cluster, globals};
+use warren_service::globals;
 
-use super::{EntryError, Import, NAMED, policy_set};
+use super::{EntryError, Import, NAMED, Step};
 use crate::fields::{Body, Field, Kind, required};
 use crate::location::Location;
 use crate::{native, notes, parameters, policies};
@@ -58,9 +59,14 @@ impl Import {
         self.respell(row.get_mut("definition").and_then(|keys| keys.get_mut("federation-upstream-pattern")), location);
         let body = Body::of(row, &[&[NAMED], policies::FIELDS].concat())?;
         let name = body.text_or_empty("name").to_owned();
+        let key = policies::key(&vhost, &name, operator);
         if let Some(policy) = native {
             // Like all policies of a policy file, it has no parameter with its written form.
-            self.policies.insert((vhost.clone(), name.clone(), operator), Policy { vhost, name, operator, ..policy });
+            let policy = Policy { vhost, name, operator, ..policy };
+            match self.trial.policies().iter().any(|known| *known == policy) {
+                true => self.policies.remove(&key),
+                false => self.policies.insert(key, (policy, None)),
+            };
             return Ok(());
         }
         let (policy, written) = policies::read(&vhost, &name, operator, &body)?;
@@ -69,25 +75,21 @@ impl Import {
                 self.note(location, format!("`{key}`: {meaning}"));
             }
         }
-        let named = (vhost.clone(), name.clone(), operator);
-        if self.policies.get(&named).is_some_and(|known| policies::exports_as(&self.trial, known, &written)) {
-            return Ok(());
-        }
-        self.policies.insert(named, policy);
-        let key = policies::key(&vhost, &name, operator);
-        let value = Value::Object(written).to_string();
-        if self.trial.parameters().get(&key) != Some(value.as_str()) {
-            self.stage(location, Command::SetParameter { key, value });
-        }
+        let known = self.trial.policies().iter().find(|known| known.name == name && key_of(known) == key);
+        match known.is_some_and(|known| policies::exports_as(&self.trial, known, &written)) {
+            true => self.policies.remove(&key),
+            false => self.policies.insert(key, (policy, Some(Value::Object(written).to_string()))),
+        };
         Ok(())
     }
 
-    /// Replaces the whole set of policies, if it has changed.
-    pub(super) fn put_policies(&mut self, cluster: &dyn Cluster) {
-        if self.policies != policy_set(&self.trial) {
-            let revision = cluster.catalog().policies().revision() + 1;
-            let policies = self.policies.values().cloned().collect();
-            self.stage(Location { kind: "policies", index: None }, Command::ApplyPolicies { revision, policies });
+    /// Sets the policies that have changed, all in one step.
+    pub(super) fn put_policies(&mut self) {
+        let change =
+            PolicyChange { set: std::mem::take(&mut self.policies).into_values().collect(), remove: Removal::None };
+        let location = Location { kind: "policies", index: None };
+        if !change.set.is_empty() && self.try_out(location, &Command::ChangePolicies(change.clone())) {
+            self.push(Step::Policies(change));
         }
     }
 
