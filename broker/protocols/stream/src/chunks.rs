@@ -119,4 +119,20 @@ mod tests {
         let found: Vec<_> = headers.map(|header| (header.first_offset, header.entries, header.timestamp)).collect();
         assert_eq!(found, [(0, 2, 1), (3, 1, 1), (4, 3, 2), (7, 1, 2)]);
     }
+
+    #[test]
+    fn an_unreadable_batch_is_reported_and_passed_over() {
+        let stored = |(offset, format, batch)| {
+            let envelope = Envelope { format, batch, ..Envelope::default() }.encode();
+            Stored {
+                offset: Offset(offset),
+                time: 1,
+                message: Message { envelope, body: "x".into(), ..Message::default() },
+            }
+        };
+        let (mut chunks, skipped) = (Chunks::default(), std::cell::Cell::new(None));
+        chunks.fill([(4, Format::KAFKA_BATCH, Some(2)), (6, Format::AMQP_10, None)].map(stored).into());
+        let header = chunks.deliver(&mut Output::default(), 0, None, 30, |offset, _| skipped.set(Some(offset)));
+        assert_eq!((skipped.get(), header.map(|header| header.first_offset)), (Some(Offset(4)), Some(6)));
+    }
 }

@@ -110,10 +110,6 @@ impl PolicyIndex {
     }
 }
 
-fn component(operator: bool) -> &'static str {
-    if operator { OPERATORS } else { COMPONENT }
-}
-
 /// The key of the parameter that stores a policy as it was written.
 /// A policy's definition: as it was written, if that is what is in effect; otherwise in RabbitMQ's
 /// keys, as far as these can express it.

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use warren_amqp::{FieldTable, PropertiesBuilder, Value, encoded_header};
 use warren_broker::authorization::Principal;
 use warren_convert::mqtt::Publication;
-use warren_convert::mqtt::Publication;
 use warren_message::{Envelope, Message, Producer};
 use warren_replication::types::Process;
 

@@ -239,6 +239,7 @@ fn hash(text: &str) -> u64 {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::apply::apply;
     use warren_catalog::policies::POLICY_COMPONENT;
     use warren_catalog::{Command, ParameterKey};
     use warren_service::testing::FakeCluster;

@@ -8,7 +8,7 @@ use warren_broker::mqtt::{Run, publication_of};
 use warren_clients::channel::{Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink};
 use warren_clients::streams::Offset;
 use warren_convert::mqtt::Publication;
-use warren_message::Message;
+use warren_message::{Format, Message};
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};
 
 use super::Session;
@@ -48,7 +48,7 @@ pub(super) struct State {
     must_read: bool,
     /// A fault that was found while the channel was running.
     pub(super) fault: Option<Fault>,
-    /// The messages of this turn that were settled without a delivery, because they have no MQTT form.
+    /// The messages of this turn that were settled without a delivery, because they are malformed.
     pub(super) skipped: Vec<Place>,
 }
 
@@ -119,7 +119,10 @@ impl State {
         }
         let encoded = publication_of(&delivery.message).unwrap_or_default();
         let Some(publication) = Publication::parse(&encoded) else {
-            self.skipped.push(place);
+            // A routing key that is not a valid topic merely matches no subscription.
+            let Message { envelope, body, .. } = &delivery.message;
+            let is_malformed = envelope.format() == Format::MQTT && Publication::parse(body).is_none();
+            self.skipped.extend(is_malformed.then_some(place));
             return None;
         };
         let selection = match is_shared {

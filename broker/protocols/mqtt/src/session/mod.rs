@@ -292,7 +292,7 @@ impl Session {
             self.wire.out.buffer = WriteBuffer::default();
         }
         for place in std::mem::take(&mut self.state.skipped) {
-            let cause = "the message is malformed, or its routing key is not a valid topic";
+            let cause = "the message is malformed";
             self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
         }
         let pending = self.wire.out.buffer.len();

@@ -22,7 +22,7 @@ type InFlight = JoinSet<(Location, Result<Outcome, ProposalError>)>;
 /// One change of the catalog.
 pub(super) enum Step {
     /// A command that does not depend on what it replaces.
-    Command(Location, Command),
+    Command(Location, Box<Command>),
     /// A command that is computed from its subject.
     Update(Subject, Box<Plan>),
     Policies(PolicyChange),
@@ -41,7 +41,7 @@ impl Import {
                 match step {
                     Step::Command(location, command) => {
                         self.drain(&mut in_flight, MAX_IN_FLIGHT - 1).await?;
-                        let proposal = cluster.propose(by, refresh(cluster, command));
+                        let proposal = cluster.propose(by, refresh(cluster, *command));
                         in_flight.spawn(async move { (location, proposal.await) });
                     }
                     Step::Update(subject, plan) => {

@@ -249,7 +249,7 @@ impl Import {
     /// anything. An existing object with other properties is left unchanged.
     fn stage(&mut self, location: Location, command: Command) {
         if self.try_out(location, &command) {
-            self.push(Step::Command(location, command));
+            self.push(Step::Command(location, Box::new(command)));
         }
     }
 
