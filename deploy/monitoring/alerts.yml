@@ -94,6 +94,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has corrupt data on disk"
           runbook: "Replace the disk. See docs/troubleshooting.md#disk-corruption"
+      - alert: WarrenScrubberFoundDamage
+        expr: increase(warren_scrub_damaged_entries_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrubber has found damaged data on {{ $labels.instance }}"
+          runbook: "Run `warren queues verify`, and check the disk. See docs/integrity.md#repairs"
       - alert: WarrenFilesRunOut
         expr: warren_process_open_files > 0.9 * warren_process_open_files_limit
         for: 5m

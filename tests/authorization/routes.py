@@ -473,6 +473,7 @@ WARREN_ONLY = [
     post("standby/give-back", None, ADMINISTRATORS, success="409"),
     put("standby/step-down", {}, ADMINISTRATORS, success="400"),
     delete("standby/step-down", ADMINISTRATORS),
+    post("verify", {"vhost": "theirs-vhost", "queues": ["theirs-queue"]}, ADMINISTRATORS),
     post("standby/changes", None, ADMINISTRATORS, success="400"),
     post("standby/definitions", None, ADMINISTRATORS, success="400"),
 
@@ -487,6 +488,7 @@ WARREN_ONLY = [
     delete("local/incidents/missing", NODES_ONLY),
     delete("local/links?kind=shovel&vhost=theirs-vhost&name=missing", NODES_ONLY),
     post("local/backup", {"queues": [], "hold": 0}, NODES_ONLY),
+    post("local/verify", {"state": {"queue": 1, "at": None}}, NODES_ONLY),
     post("local/standby/changes", None, NODES_ONLY),
 ]
 

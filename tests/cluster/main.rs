@@ -14,6 +14,7 @@ mod elastic;
 mod forming;
 mod guards;
 mod incidents;
+mod integrity;
 mod lost_majority;
 mod operating;
 mod policies;

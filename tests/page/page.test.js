@@ -160,6 +160,11 @@ test('add a queue, publish and get a message, bind and purge', async () => {
   await dialog().getByText('"order": 17').waitFor();
   await page.keyboard.press('Escape');
 
+  await button('Verify…').click();
+  await dialog().getByRole('button', { name: 'Verify' }).click();
+  await dialog().getByText('verified', { exact: true }).first().waitFor();
+  await page.keyboard.press('Escape');
+
   await button('Add binding…').click();
   await dialog().getByLabel('Source exchange').fill('amq.topic');
   await dialog().getByLabel('Routing key').fill('order.*');

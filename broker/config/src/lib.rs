@@ -19,6 +19,7 @@ mod network;
 mod oauth;
 mod options;
 pub mod rabbitmq;
+mod scrub;
 mod secret;
 mod source;
 mod stomp;
@@ -46,6 +47,7 @@ pub use options::{
     AlarmConfig, AmqpConfig, Config, Dialect, HttpConfig, MembershipConfig, NodeConfig, PeerConfig, PolicyConfig,
     ReplicationConfig,
 };
+pub use scrub::ScrubConfig;
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};
 pub use stomp::StompConfig;

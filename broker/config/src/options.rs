@@ -47,6 +47,8 @@ pub struct Config {
     pub balancing: crate::BalancingConfig,
     /// Time-outs and windows of the replication protocol.
     pub replication: ReplicationConfig,
+    /// Background verification of this node's replicas.
+    pub scrub: crate::ScrubConfig,
     /// The policy file.
     pub policy: PolicyConfig,
     /// Logging.

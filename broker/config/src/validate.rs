@@ -56,6 +56,8 @@ impl Config {
             "balancing.rebuild-after",
             "expected at least 1s, or 0 to never rebuild replicas",
         );
+        expect(self.scrub.bandwidth.get() >= 1024, "scrub.bandwidth", "expected at least 1KiB");
+        expect(self.scrub.interval >= Period::secs(1), "scrub.interval", "expected at least 1s");
         let tls = &self.tls;
         for (path, key) in [(&tls.certificate, "tls.certificate"), (&tls.key, "tls.key")] {
             expect(

@@ -16,6 +16,7 @@ use warren_broker::counters::{Counters, ExchangeStats};
 use warren_broker::direct::Direct;
 use warren_broker::events::{Changing, Events};
 use warren_broker::incidents::Incidents;
+use warren_broker::integrity::{Inspector, Scrubber};
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
@@ -56,6 +57,9 @@ pub(super) struct Node {
     pub(super) database: Arc<Database>,
     pub(super) membership: Membership,
     pub(super) shards: Shards,
+    pub(super) inspector: Arc<Inspector>,
+    /// The scrubber, unless it is disabled.
+    pub(super) scrubber: Option<Arc<Scrubber>>,
     /// Connections to the other nodes, once this one has joined the cluster.
     pub(super) links: OnceLock<Links>,
     pub(super) routes: Arc<Routes>,
@@ -315,6 +319,7 @@ impl Cluster for Node {
             links_up: self.linked().len() as u64,
             commits: self.shards.commit_stats(),
             resources: *self.resources.borrow(),
+            scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),
             certificates: self.tls.iter().flat_map(|(protocol, server)| expiries(protocol, server)).collect(),
@@ -372,9 +377,9 @@ impl QueueStore for Node {
                 .map(|queue| Wanted { queue, is_room: is_room(queue), has_state: has_state(queue) })
                 .collect::<Vec<_>>()
         };
-        let database = Arc::clone(&self.database);
+        let (database, shards) = (Arc::clone(&self.database), self.shards.clone());
         tokio::task::spawn_blocking(move || {
-            backup::read(&database, &wanted, hold, |chunks| to.blocking_send(chunks).is_ok());
+            backup::read(&database, &shards, &wanted, hold, |chunks| to.blocking_send(chunks).is_ok());
         });
         chunks
     }

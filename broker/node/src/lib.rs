@@ -49,6 +49,7 @@ use warren_broker::descriptors::{self, Shares};
 use warren_broker::direct::Direct;
 use warren_broker::events::Events;
 use warren_broker::incidents::Incidents;
+use warren_broker::integrity::{Inspector, Scrubber};
 use warren_broker::passwords::Passwords;
 use warren_broker::peer::{LinkConfig, Links};
 use warren_broker::ports::{Broker, QueueAccess, Routing};
@@ -228,10 +229,15 @@ async fn serve(
     let (measured, resources) = watch::channel(Resources::default());
     let (policy_problem, policy_file) = watch::channel(None);
     let (registry, client_settings) = (Arc::<Registry>::default(), settings::clients(&config, shares.clients));
+    let inspector = Arc::new(Inspector::new(Arc::clone(&database), Arc::new(shards.clone())));
+    let scrubber =
+        settings::scrub(&config).map(|it| Arc::new(Scrubber::new(Arc::clone(&inspector), &config.node.data, it)));
     let node = Arc::new(Node {
         database: Arc::clone(&database),
         membership: membership.clone(),
         shards: shards.clone(),
+        inspector,
+        scrubber,
         links: OnceLock::new(),
         routes: Arc::clone(&routes),
         direct: Arc::new(Direct::new(membership.process().node)),
@@ -371,6 +377,9 @@ async fn serve(
         .chain(protocols::spawn(optional, config, &client_layer, &node.membership, &mqtt, &closing))
         .collect();
     *node.stage.lock() = Stage::Serving;
+    if let Some(scrubber) = node.scrubber.clone() {
+        tasks.spawn(scrubber.run(shards.clone()));
+    }
     tasks.spawn(clients::log_outages(Arc::clone(&node)));
     info!(node = config.node.name, "serving");
     on_serving();

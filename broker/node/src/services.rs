@@ -10,6 +10,7 @@ use warren_membership::clock;
 use warren_metrics::Metrics;
 use warren_mqtt_state::{MqttState, Settings};
 use warren_standby::Standby;
+use warren_verification::Verification;
 
 use crate::handle::Node;
 use crate::tasks::Tasks;
@@ -50,6 +51,7 @@ pub(super) fn start(
         links: Arc::clone(&node.remote),
         metrics,
         backups: Backups::new(node.clone(), node.clone()),
+        verification: Verification::new(node.clone(), node.inspector.clone()),
         standby,
         mqtt,
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
+use warren_broker::integrity::ScrubSettings;
 use warren_catalog::VOTES_ONLY;
 use warren_clients::listener::Listener;
 use warren_clients::report::Tuning;
@@ -227,6 +228,12 @@ pub(super) async fn membership(
         timing: Timing { lease: config.cluster.lease.get(), ..Timing::default() },
         balancing: balancing(&config.balancing),
     })
+}
+
+/// The scrubber's settings, unless it is disabled.
+pub(super) fn scrub(config: &Config) -> Option<ScrubSettings> {
+    let scrub = &config.scrub;
+    scrub.enabled.then(|| ScrubSettings { bandwidth: scrub.bandwidth.get(), interval: scrub.interval.get() })
 }
 
 fn balancing(config: &BalancingConfig) -> BalancingSettings {

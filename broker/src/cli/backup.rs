@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use chrono::DateTime;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -10,6 +11,10 @@ use warren_replication::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};
+
+/// How often a backup is repeated while queues fail over or are repaired, and the delay before each attempt.
+const RETRIES: usize = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Writes messages and definitions to a folder or a file, as they are at one moment,
 /// while the cluster serves. `warren restore` brings them back.
@@ -29,12 +34,14 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
-    let target = backup::Target::open(&args.to, &scope)?;
-    let bar = bar();
-    let saved = backup::save(&Client::new(&args.target), scope, target, |messages| bar.set_position(messages));
-    bar.finish_and_clear();
-    let summary = saved?;
+    let mut summary = save(args)?;
+    for _ in 0..RETRIES {
+        if !summary.should_retry() {
+            break;
+        }
+        std::thread::sleep(RETRY_DELAY);
+        summary = save(args)?;
+    }
     let code = if summary.unread.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(&summary, |Summary { time, queues, messages, written, unchanged, unread }| {
         for Unread { vhost, name, why, earlier } in unread {
@@ -52,6 +59,15 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         ))
     })?;
     Ok(code)
+}
+
+fn save(args: &Args) -> Result<Summary, CliError> {
+    let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
+    let target = backup::Target::open(&args.to, &scope)?;
+    let bar = bar();
+    let saved = backup::save(&Client::new(&args.target), scope, target, |messages| bar.set_position(messages));
+    bar.finish_and_clear();
+    Ok(saved?)
 }
 
 /// Shows how many messages have been handled.

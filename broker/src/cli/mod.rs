@@ -42,6 +42,7 @@ mod status;
 mod super_streams;
 mod trace;
 mod user;
+mod verify;
 mod vhost;
 
 use std::process::ExitCode;

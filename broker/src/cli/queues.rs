@@ -1,5 +1,5 @@
 //! `warren queues`: shows the leader, mirrors and messages of each queue,
-//! and synchronizes, elects, purges or deletes on request.
+//! and synchronizes, verifies, elects, purges or deletes on request.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use warren_http_client::model::{LagRow, QueueAction, QueueRow, RedriveOrder, Red
 use warren_replication::plural;
 
 use super::client::{Client, Target, encode};
-use super::{CliError, output, rebalance};
+use super::{CliError, output, rebalance, verify};
 
 /// How often to check whether queues are in sync.
 const GLANCE: Duration = Duration::from_millis(200);
@@ -47,6 +47,9 @@ enum Action {
         #[arg(long, value_name = "TIME")]
         wait: Option<Period>,
     },
+    /// Read the replicas of queues from disk, repair damaged entries, and compare the replicas. The queues stay
+    /// available. Exits with 1 if replicas differ or damage remains.
+    Verify(verify::Args),
     /// Force the election of an out-of-sync replica for a queue that is down. Messages that only the other replicas
     /// have are set aside when those replicas return.
     Elect {
@@ -120,6 +123,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     match &args.action {
         Some(Action::Rebalance(options)) => return rebalance::run(&client, options, args.vhost.as_deref()),
         Some(Action::Sync { queue, wait }) => return sync(&client, queue, wait.map(|wait| wait.get())),
+        Some(Action::Verify(options)) => return verify::run(&args.target, options, args.vhost.as_deref()),
         Some(Action::Elect { queue, .. }) => {
             act(&client, queue, "elect")?;
             output::say(&format!("the most up-to-date replica of {} will be elected leader", queue.queue))?;

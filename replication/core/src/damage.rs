@@ -128,6 +128,10 @@ impl ReplicaState {
         if !here || self.damaged.entries.contains_key(&index) {
             return false;
         }
+        if self.damaged.entries.is_empty() {
+            // The timeout of an earlier repair must not count against this one.
+            (self.damaged.since, self.damaged.asked) = (None, None);
+        }
         self.damaged.add(index);
         true
     }

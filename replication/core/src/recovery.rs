@@ -104,6 +104,12 @@ impl Recovery {
         self.queue_state.applied().index.next()
     }
 
+    /// Whether the checkpoint and the entries that it covers, as far as they were pushed, are undamaged.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        !self.damaged.is_lost() && self.damaged.first().is_none()
+    }
+
     /// The index from which a starting node pushes entries. The older entries of a long log are verified when they
     /// are read, so that its length does not delay the start (§5.4).
     #[must_use]

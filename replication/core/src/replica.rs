@@ -2,6 +2,7 @@
 //! changes the role when the applied catalog or a newer epoch asks for it.
 
 mod inspect;
+mod stored;
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use crate::step::{Action, Event, Proposal, Write};
 use crate::types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version};
 
 pub use inspect::{MirrorState, MirrorStatus};
+pub use stored::StoredLog;
 
 /// A replica, which leads or mirrors as the applied catalog says. Its inputs and outputs are
 /// described in [`crate::step`], and so are the duties of its driver.

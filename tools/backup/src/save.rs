@@ -5,7 +5,7 @@ use std::io::Read;
 
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
-use warren_broker::backup::{Note, Record, decode, take};
+use warren_broker::backup::{Note, Record, TRY_AGAIN, decode, take};
 use warren_http_client::Client;
 use warren_http_client::model::{BackupPlan, PlannedQueue};
 use warren_replication::plural;
@@ -34,6 +34,14 @@ pub struct Summary {
     pub unchanged: u64,
     /// The queues that could not be read completely.
     pub unread: Vec<Unread>,
+}
+
+impl Summary {
+    /// Whether a queue was not read because of a failover or a repair, so that another attempt may succeed.
+    #[must_use]
+    pub fn should_retry(&self) -> bool {
+        self.unread.iter().any(|unread| unread.why.ends_with(TRY_AGAIN))
+    }
 }
 
 /// A queue that could not be read completely.
@@ -127,7 +135,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     let mut summary = Summary { time: plan.time, ..Summary::default() };
     let before = target.before.take().unwrap_or_default();
     let mut queues = Vec::with_capacity(plan.queues.len());
-    for PlannedQueue { id, vhost, name, unreadable } in &plan.queues {
+    for PlannedQueue { id, vhost, name, node, unreadable } in &plan.queues {
         let read = match unreadable {
             Some(why) => Err(ReadError::Reported(why.clone())),
             None => ended.remove(id).unwrap_or(Err(ReadError::NoAnswer)),
@@ -136,7 +144,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
         match read {
             Ok(queue) => {
                 if !queue.missing.is_empty() {
-                    let why = format!("damaged on the node's disk: {}", numbers(&queue.missing));
+                    let node = node.as_deref().unwrap_or("its leader");
+                    let why = format!("damaged on the disk of {node}: {}", numbers(&queue.missing));
                     summary.unread.push(unread(why, None));
                 }
                 queues.push(queue);

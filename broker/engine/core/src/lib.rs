@@ -21,7 +21,7 @@
 //!   letters that go back; `first_death.rs`: where they go back to
 //! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host;
 //!   `traces.rs`: what happened to single messages
-//! - `backup`: messages read out of the store for backups, and brought back
+//! - `backup`: messages read out of the store for backups, and brought back; `integrity`: verified reads and scrubbing
 //! - `descriptors.rs`: limits for open files; `restart.rs`: restarts the program
 
 pub mod alarm;
@@ -44,6 +44,7 @@ pub mod hashes;
 pub mod history;
 pub mod identity;
 pub mod incidents;
+pub mod integrity;
 pub mod local_channel;
 pub mod mqtt;
 pub mod operations;

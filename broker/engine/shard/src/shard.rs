@@ -12,7 +12,7 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
-use warren_replication::replica::Replica;
+use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Action, Event};
 use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 
@@ -152,6 +152,17 @@ impl Shard {
     #[must_use]
     pub fn replica(&self, queue: QueueId) -> Option<&Replica> {
         self.queues.get(&queue)?.copy().map(|copy| &*copy.replica)
+    }
+
+    /// The queues that have a replica here, in no particular order.
+    pub fn replicas(&self) -> impl Iterator<Item = QueueId> {
+        self.queues.iter().filter(|(_, local)| local.copy().is_some()).map(|(queue, _)| *queue)
+    }
+
+    /// What the store must hold of a queue; `None` if it has no replica here. A sleeping queue stays asleep.
+    #[must_use]
+    pub fn stored_log(&self, queue: QueueId) -> Option<StoredLog> {
+        self.queues.get(&queue)?.stored_log()
     }
 
     /// Runs one turn over all inputs and adds what follows to `effects`, which should be empty. Complete them with
@@ -351,6 +362,16 @@ impl Shard {
                 let copy = self.queues.get(&asked.queue).and_then(LocalQueue::copy);
                 if copy.is_some_and(|copy| copy.life == asked.life) {
                     self.with(asked.queue, effects, |local, turn| local.read(request, asked, entries, turn));
+                }
+            }
+            Input::EntryDamaged(queue, position) => {
+                if self.queues.contains_key(&queue) {
+                    self.with(queue, effects, |local, turn| local.entry_damaged(position, turn));
+                }
+            }
+            Input::CheckpointDamaged(queue) => {
+                if self.queues.contains_key(&queue) {
+                    self.with(queue, effects, LocalQueue::checkpoint_damaged);
                 }
             }
             Input::Queue(info) => {

@@ -52,6 +52,14 @@ impl<T: Serialize + DeserializeOwned> Sleeper<T> {
         }
     }
 
+    /// Reads the value without waking it.
+    pub(crate) fn peek<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        match self.awake.get() {
+            Some(value) => read(value),
+            None => read(&self.unpack()),
+        }
+    }
+
     pub(crate) fn is_asleep(&self) -> bool {
         self.awake.get().is_none()
     }

@@ -6,7 +6,7 @@ use warren_message::{BareFormat, Message, Origin, RemoteQueue, Sender};
 use warren_queue::Rules;
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
-use warren_replication::replica::Replica;
+use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Index, Offset, Process, Session, SessionKind};
@@ -23,6 +23,8 @@ pub struct Contents {
     pub live: RangeSet,
     /// Where to read the log for the live messages from the requested offset on.
     pub entry: Index,
+    /// What to verify the entries against.
+    pub log: StoredLog,
     /// At a standby site: the queue that this is a copy of, once it has had a message.
     pub source: Option<RemoteQueue>,
     /// Whether something is proposed and not committed yet.
@@ -37,6 +39,7 @@ impl Contents {
             next: state.next_offset().0,
             live: state.live().clone(),
             entry: replica.locate(Offset(state.live().first_from(from).unwrap_or(from))),
+            log: replica.stored_log(),
             source: state.sessions().origins().find(|queue| !queue.is_session()).copied(),
             is_changing: replica.has_uncommitted(),
         })

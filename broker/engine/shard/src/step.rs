@@ -16,7 +16,7 @@ use warren_queue_messages::{ConsumerKey, QueueMessage};
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
 use warren_replication::types::{
-    Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, QueueId, Session,
+    Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Position, Process, QueueId, Session,
 };
 
 use crate::standby::Update;
@@ -90,6 +90,10 @@ pub enum Input {
         /// log ends.
         entries: Vec<Bytes>,
     },
+    /// A reader outside the shard has found this entry damaged in the store (§5.4).
+    EntryDamaged(QueueId, Position),
+    /// The same for the queue's checkpoint.
+    CheckpointDamaged(QueueId),
     /// A queue was created or changed in the applied catalog.
     Queue(QueueInfo),
     /// A queue is gone from the applied catalog.

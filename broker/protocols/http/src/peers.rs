@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{Method, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -249,7 +249,7 @@ impl Connections {
     ) -> Result<(), PeerError> {
         let response = timeout(TIMEOUT, self.send(address, Method::POST, path, authorization, body)).await;
         let response = response.map_err(|_| PeerError::Timeout(TIMEOUT))??;
-        if response.headers().contains_key(GRPC_HEADER) {
+        if response.headers().contains_key(GRPC_HEADER) || response.status() == StatusCode::NOT_FOUND {
             return Err(PeerError::Unsupported);
         }
         if !response.status().is_success() {

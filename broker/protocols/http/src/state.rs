@@ -18,6 +18,7 @@ use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, Cluster, Queues};
 use warren_standby::Standby;
 use warren_trust::Trust;
+use warren_verification::Verification;
 
 use crate::coalesce::Coalesced;
 use crate::peers::{Peers, Responses};
@@ -43,6 +44,8 @@ pub struct Services {
     pub metrics: Arc<Metrics>,
     /// Backup and restore.
     pub backups: Backups,
+    /// Verification of replicas.
+    pub verification: Verification,
     /// Standby replication.
     pub standby: Standby,
     /// MQTT's sessions and retained messages.
@@ -105,6 +108,7 @@ pub(crate) struct Api {
     pub(crate) links: Arc<Links>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) backups: Backups,
+    pub(crate) verification: Verification,
     pub(crate) standby: Standby,
     pub(crate) mqtt: MqttState,
     pub(crate) settings: Arc<Settings>,
@@ -117,7 +121,8 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(services: Services, settings: Settings, trust: Trust) -> Self {
-        let Services { cluster, control, queues, clients, links, metrics, backups, standby, mqtt } = services;
+        let Services { cluster, control, queues, clients, links, metrics, backups, verification, standby, mqtt } =
+            services;
         Self {
             peers: Arc::new(Peers::new(Arc::clone(&cluster), trust)),
             cluster,
@@ -127,6 +132,7 @@ impl Api {
             links,
             metrics,
             backups,
+            verification,
             standby,
             mqtt,
             settings: Arc::new(settings),

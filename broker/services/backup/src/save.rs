@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::info;
-use warren_broker::backup::{Note, Record, decode, take};
+use warren_broker::backup::{Note, Record, TRY_AGAIN, decode, take};
 use warren_catalog::{Queue, State};
 use warren_http_client::model::{BackupPlan, PlannedQueue};
 use warren_replication::types::{Epoch, NodeId, QueueId};
@@ -90,7 +90,8 @@ impl Backups {
                     // A queue that was deleted in the meantime needs no backup.
                     let present = catalog.queue(QueueId(queue.id))?.assignment.epoch;
                     if present != epoch && queue.unreadable.is_none() {
-                        queue.unreadable = Some("its leader has just changed: try again".to_owned());
+                        let node = queue.node.as_deref().unwrap_or_default();
+                        queue.unreadable = Some(format!("its leader {node} has just been replaced{TRY_AGAIN}"));
                     }
                     Some(queue)
                 })
@@ -123,10 +124,17 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
                 shares.entry(leader.node).or_default().push(id);
                 None
             }
-            None => Some("it is down: it has no leader".to_owned()),
+            None => Some(down_reason(&catalog, queue)),
         };
+        let node = queue.assignment.leader.map(|leader| node_name(&catalog, leader.node));
         epochs.push(queue.assignment.epoch);
-        plan.queues.push(PlannedQueue { id: id.0, vhost: queue.vhost.clone(), name: queue.name.clone(), unreadable });
+        plan.queues.push(PlannedQueue {
+            id: id.0,
+            vhost: queue.vhost.clone(),
+            name: queue.name.clone(),
+            node,
+            unreadable,
+        });
     }
     match scope.queue {
         Some(queue) if plan.queues.is_empty() => {
@@ -136,6 +144,16 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
             drop(catalog);
             Ok(selection)
         }
+    }
+}
+
+/// Why a queue without a leader cannot be read.
+fn down_reason(catalog: &State, queue: &Queue) -> String {
+    let damaged = queue.assignment.damaged.iter().filter(|(_, damage)| !damage.unsynced);
+    let damaged: Vec<String> = damaged.map(|(process, _)| node_name(catalog, process.node)).collect();
+    match damaged.is_empty() {
+        true => "it is down: it has no leader".to_owned(),
+        false => format!("it is down: its replica is damaged on {}", damaged.join(", ")),
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use warren_broker::counters::Counters;
+use warren_broker::integrity::ScrubStats;
 use warren_broker::ports::Broker;
 use warren_catalog::State;
 use warren_catalog::balance::{Conditions, Weights};
@@ -98,6 +99,8 @@ pub struct NodeStats {
     pub resources: Resources,
     /// Whether the node's policy file is in effect, if it has one.
     pub policy_file: Option<bool>,
+    /// The scrubber's statistics, unless it is disabled.
+    pub scrub: Option<ScrubStats>,
     /// Time since the process started.
     pub uptime: Duration,
     /// The certificate files that the node's listeners have loaded.

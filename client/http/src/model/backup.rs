@@ -31,6 +31,9 @@ pub struct PlannedQueue {
     pub vhost: String,
     /// Its name.
     pub name: String,
+    /// The node that reads it, if it has a leader. Earlier releases do not report it.
+    #[serde(default)]
+    pub node: Option<String>,
     /// Why its messages cannot be read now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,

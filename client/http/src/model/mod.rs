@@ -11,6 +11,7 @@ mod queues;
 mod scheduled;
 mod standby;
 mod streams;
+mod verification;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,7 @@ pub use queues::*;
 pub use scheduled::*;
 pub use standby::*;
 pub use streams::*;
+pub use verification::*;
 
 /// The media type with which a request's `Accept` header asks for Warren's own form where
 /// RabbitMQ's differs: `GET /api/nodes` and `GET /api/policies`.

@@ -226,6 +226,23 @@ pub fn time(entry: &Bytes) -> Result<u64, RecordError> {
     Ok(Head::read(entry)?.time)
 }
 
+/// The part of an encoded entry that all of its compacted forms share: position, offsets, time and records. No
+/// checksum is computed.
+///
+/// # Errors
+/// [`RecordError`]: too short or of an unknown format.
+pub fn header(entry: &Bytes) -> Result<&[u8], RecordError> {
+    Ok(entry.get(KIND + 1..Head::read(entry)?.records).ok_or(Malformed("cut short"))?)
+}
+
+/// Whether messages, or records of batches, were removed from an encoded entry. No checksum is computed.
+///
+/// # Errors
+/// [`RecordError`]: too short or of an unknown format.
+pub fn is_compacted(entry: &Bytes) -> Result<bool, RecordError> {
+    Ok(Head::read(entry)?.left.is_some())
+}
+
 /// One [weight](Message::weight) per offset of an encoded entry. A batch has its weight at its first
 /// offset, and removed messages weigh nothing.
 ///

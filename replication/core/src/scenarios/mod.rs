@@ -10,6 +10,7 @@ pub(crate) mod leading;
 pub(crate) mod mirroring;
 mod publishing;
 pub(crate) mod receiving;
+mod scrubbing;
 mod synchronizing;
 
 use std::collections::BTreeSet;

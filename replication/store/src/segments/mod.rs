@@ -5,10 +5,12 @@
 //! - `file.rs`: writes and reads segment files
 //! - `location.rs`: the position of an entry, and its fingerprint
 //! - `upgrade.rs`: adds fingerprints to the locations of storage format 3
+//! - `eviction.rs`: drops files from the page cache before they are checked
 //! - `usage.rs`: which parts of which logs a segment holds
 //! - `reclaim.rs`: the thread that frees segments
 //! - `warming.rs`: decides when that thread prepares spare segments
 
+mod eviction;
 mod file;
 mod frame;
 mod location;

@@ -7,5 +7,5 @@ mod reading;
 mod record;
 
 pub(crate) use reading::is_live;
-pub use reading::{Wanted, read};
+pub use reading::{TRY_AGAIN, Wanted, read};
 pub use record::{FormatError, Note, Record, Saved, decode, take};

@@ -1,4 +1,4 @@
-//! Reads queues out of the store. What their leader knows is in their logs, so no shard has to be asked.
+//! Reads queues out of the store. What their leader knows is in their logs, so its shard does none of the work.
 
 use std::time::Duration;
 
@@ -7,16 +7,22 @@ use warren_convert::amqp091::BARE;
 use warren_message::Message;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
-use warren_replication::recovery::{Recovery, RecoveryError};
+use warren_replication::recovery::RecoveryError;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Epoch, Offset, QueueId};
+use warren_replication::types::{Offset, QueueId};
 use warren_shard::schedule::DueTimes;
 use warren_store::{Database, Moment, StoreError};
 
 use super::record::{Note, Record, Saved};
+use crate::integrity::{Checked, LogReader, Repairs};
 
 /// How many octets are sent at a time.
 const CHUNK: usize = 256 << 10;
+/// How long to wait for the repair of a damaged entry.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The end of every reason for an unread queue that another attempt may resolve.
+pub const TRY_AGAIN: &str = ": try again";
 
 /// A queue to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,14 +42,24 @@ enum Unreadable {
     Store(#[from] StoreError),
     #[error(transparent)]
     Log(#[from] RecoveryError),
-    #[error("the replica on this node is corrupt")]
-    Damaged,
+    #[error("its replica on {0} is damaged")]
+    Damaged(String),
+    #[error("its replica on {0} is damaged and is being repaired{TRY_AGAIN}")]
+    Repairing(String),
 }
 
 /// Reads the messages of queues that this node leads, as they are now; see [`Database::moment`] for
 /// `hold`. Passes on chunks of whole records, until `send` returns false. Each chunk says first which
 /// queue it is about, so those of several nodes can be mixed. This blocks for as long as it takes.
-pub fn read(database: &Database, queues: &[Wanted], hold: Duration, send: impl FnMut(Bytes) -> bool) {
+///
+/// A damaged entry is read again after its repair. Its position identifies it, so the snapshot stays consistent.
+pub fn read(
+    database: &Database,
+    repairs: &dyn Repairs,
+    queues: &[Wanted],
+    hold: Duration,
+    send: impl FnMut(Bytes) -> bool,
+) {
     let mut out = Outgoing { chunk: BytesMut::new(), queue: None, send, is_open: true };
     let moment = database.moment(hold, || {
         out.add(&Record::Note(Note::Begun));
@@ -51,7 +67,9 @@ pub fn read(database: &Database, queues: &[Wanted], hold: Duration, send: impl F
     });
     for wanted in queues {
         out.queue = Some(wanted.queue);
-        let note = match messages(&moment, *wanted, &mut out) {
+        let log = repairs.stored_log(wanted.queue).unwrap_or_default();
+        let reader = LogReader::new(database, repairs, wanted.queue, log).with_repair_timeout(REPAIR_TIMEOUT);
+        let note = match messages(&moment, reader, database.name(), *wanted, &mut out) {
             Ok(note) => note,
             Err(error) => Note::Failed(error.to_string()),
         };
@@ -98,34 +116,45 @@ impl<F: FnMut(Bytes) -> bool> Outgoing<F> {
 /// Sends the messages of one queue. Returns what is to be noted about it.
 fn messages<F: FnMut(Bytes) -> bool>(
     moment: &Moment<'_>,
-    Wanted { queue, is_room, has_state }: Wanted,
+    mut reader: LogReader<'_>,
+    node: &str,
+    Wanted { is_room, has_state, .. }: Wanted,
     out: &mut Outgoing<F>,
 ) -> Result<Note, Unreadable> {
-    let Some(copied) = moment.queue(queue)? else {
-        return Ok(Note::Read { next: 0, missing: Vec::new(), state: Vec::new() });
-    };
-    let mut recovery = Recovery::new(queue, Epoch(0), copied.checkpoint)?;
+    let (mut recovery, first) = reader.checkpoint(moment).map_err(|error| match error {
+        StoreError::Damaged { .. } => Unreadable::Repairing(node.to_owned()),
+        other => other.into(),
+    })?;
     let mut wrong = None;
-    moment.entries(queue, recovery.first().max(copied.first), |index, entry| {
-        wrong = recovery.push(index, entry).err();
+    reader.scan(moment, recovery.first(), |index, checked| {
+        wrong = recovery.push(index, checked.entry().unwrap_or_default()).err();
         wrong.is_none()
     })?;
     if let Some(error) = wrong {
         return Err(error.into());
     }
-    let state = recovery.state_at_end().ok_or(Unreadable::Damaged)?;
+    let state = recovery.state_at_end().ok_or_else(|| match reader.is_recovering() {
+        true => Unreadable::Repairing(node.to_owned()),
+        false => Unreadable::Damaged(node.to_owned()),
+    })?;
     let mut missing = state.live().clone();
     let mut due = DueTimes::default();
     let (mut stream, start) = (has_state.then(|| StreamState::of(&state)), state.live().first().unwrap_or(0));
     if is_room {
-        moment.entries(queue, copied.first, |_, entry| {
+        reader.scan(moment, first, |_, checked| {
+            let Some(entry) = checked.entry() else { return true };
             each(&entry, state.live(), |_, time, message| due.learn(time, message));
             true
         })?;
     }
-    moment.entries(queue, copied.first, |_, entry| {
+    reader.scan(moment, first, |_, checked| {
+        // A replacement may lack the bodies of messages that were settled after the snapshot. They count as missing,
+        // except in a stream, where only key compaction removes bodies.
+        let may_lack_bodies = has_state || matches!(checked, Checked::Intact(_));
+        // The messages of an entry that cannot be read stay in `missing`.
+        let Some(entry) = checked.entry() else { return true };
         // Messages without a body were settled by a leader that an unclean election has left behind (§6.3).
-        record::gone(&entry).into_iter().flatten().for_each(|gone| missing.remove(gone));
+        record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies).for_each(|gone| missing.remove(gone));
         each(&entry, state.live(), |offset, time, message| {
             missing.remove(offset..offset + message.span());
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
@@ -138,6 +167,9 @@ fn messages<F: FnMut(Bytes) -> bool>(
         });
         out.is_open
     })?;
+    if !missing.is_empty() && reader.is_recovering() {
+        return Err(Unreadable::Repairing(node.to_owned()));
+    }
     let missing = missing.iter().map(|range| (range.start, range.end - 1)).collect();
     let (next, mut records) = (state.next_offset().0, BytesMut::new());
     // Earlier releases can restore a stream whose messages imply its state.
@@ -151,11 +183,10 @@ pub(crate) fn is_live(live: &RangeSet, offset: Offset, message: &Message) -> boo
     live.first_from(offset.0).is_some_and(|first| first < offset.0 + message.span())
 }
 
-/// Calls `take` for each live message of an entry, with its offset and the entry's time. A damaged entry
-/// has none.
+/// Calls `take` for each live message of a verified entry, with its offset and the entry's time.
 fn each(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, &Message)) {
     let here = record::offsets(entry).unwrap_or_default();
-    if live.first_from(here.start).is_none_or(|next| next >= here.end) || record::check(entry).is_err() {
+    if live.first_from(here.start).is_none_or(|next| next >= here.end) {
         return;
     }
     let (Ok(time), Ok(messages)) = (record::time(entry), record::messages(entry)) else { return };
@@ -170,16 +201,18 @@ mod tests {
     use std::sync::Arc;
 
     use warren_replication::message::SettleReason;
+    use warren_replication::recovery::Recovery;
     use warren_replication::replica::Replica;
     use warren_replication::settings::Settings;
     use warren_replication::step::{Action, Event, Proposal, Write};
     use warren_replication::types::{
-        Assignment, Boot, Clock, Incarnation, Index, Moment as Instant, NodeId, Process, Session, Version,
+        Assignment, Boot, Clock, Epoch, Incarnation, Index, Moment as Instant, NodeId, Process, Session, Version,
     };
     use warren_store::{LogStore, Options, open};
 
     use super::super::record::{decode, take};
     use super::*;
+    use crate::integrity::testing::FakeRepairs;
 
     const QUEUE: QueueId = QueueId(3);
     const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
@@ -260,12 +293,25 @@ mod tests {
 
     /// What is read of these queues: bodies with their offsets, and notes. `meanwhile` is called after
     /// the moment was kept.
-    fn read_out(database: &Database, queues: &[QueueId], meanwhile: impl FnOnce()) -> (Vec<(u64, String)>, Vec<Note>) {
+    fn read_out(
+        database: &Arc<Database>,
+        queues: &[QueueId],
+        meanwhile: impl FnOnce(),
+    ) -> (Vec<(u64, String)>, Vec<Note>) {
+        read_with(database, &FakeRepairs::of(database.clone(), QUEUE), queues, meanwhile)
+    }
+
+    fn read_with(
+        database: &Database,
+        repairs: &FakeRepairs,
+        queues: &[QueueId],
+        meanwhile: impl FnOnce(),
+    ) -> (Vec<(u64, String)>, Vec<Note>) {
         let wanted: Vec<Wanted> =
             queues.iter().map(|queue| Wanted { queue: *queue, is_room: false, has_state: false }).collect();
         let (mut meanwhile, mut buffer) = (Some(meanwhile), BytesMut::new());
         let (mut messages, mut notes) = (Vec::new(), Vec::new());
-        read(database, &wanted, Duration::ZERO, |chunk| {
+        read(database, repairs, &wanted, Duration::ZERO, |chunk| {
             // The first chunk comes while no write can end.
             if !buffer.is_empty()
                 && let Some(meanwhile) = meanwhile.take()
@@ -321,20 +367,18 @@ mod tests {
         for body in ["a", "b", "c", "d", "e", "f", "g", "h"] {
             leader.publish(&[body]);
         }
-        let damage = |entry: u64| {
-            let whole = leader.database.read(QUEUE, Index(entry), 1).unwrap().remove(0);
-            let mut damaged = whole.to_vec();
-            *damaged.last_mut().unwrap() ^= 1;
-            let write = Write::Rewrite { entries: vec![(Index(entry), damaged.into())], over: None };
-            leader.database.commit(&[(QUEUE, Some(write))]).unwrap();
-        };
+        let repairs = FakeRepairs::of(leader.database.clone(), QUEUE);
         // The first entry of the epoch has no message. A checkpoint knows the next ones.
-        damage(3);
-        let (messages, notes) = read_out(&leader.database, &[QUEUE], || {});
+        repairs.flip(Index(3));
+        let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
         assert_eq!((messages.len(), notes), (7, told(8, &[(1, 1)])));
         // What the last entries did is in these only.
-        damage(9);
-        let (messages, notes) = read_out(&leader.database, &[QUEUE], || {});
-        assert!(messages.is_empty() && matches!(&notes[1], Note::Failed(why) if why.contains("corrupt")), "{notes:?}");
+        repairs.flip(Index(9));
+        let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
+        assert_eq!((messages.len(), &notes[1]), (0, &Note::Failed("its replica on a is damaged".to_owned())));
+
+        repairs.allow_repairs();
+        let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
+        assert_eq!((messages.len(), notes), (8, told(8, &[])));
     }
 }

@@ -6,6 +6,7 @@
 //! - `driver.rs`: the task
 //! - `reader.rs`: threads that read logs, so that no turn waits for the disk
 //! - `recovery.rs`: loads the queues from the store at the start
+//! - `repairs.rs`: passes on the damage that other readers of logs find
 //! - `scheduled.rs`: lists the messages of waiting rooms
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 
@@ -14,6 +15,7 @@ mod mailbox;
 mod positions;
 mod reader;
 mod recovery;
+mod repairs;
 mod scheduled;
 mod standby;
 #[cfg(test)]
@@ -99,6 +101,7 @@ struct Inner {
     mailboxes: Vec<Mailbox>,
     commit: GroupCommit,
     store: Arc<dyn LogStore>,
+    catalog: Arc<dyn CatalogRequests>,
     /// When the node's lease ends, as last renewed. A shard checks it right before it sends anything (§6.7).
     lease: Arc<AtomicU64>,
     recovered: Vec<QueueId>,
@@ -145,7 +148,7 @@ impl Shards {
         let traces = Arc::<Traces>::default();
         let node = OfNode {
             lease: lease.clone(),
-            catalog: config.catalog,
+            catalog: Arc::clone(&config.catalog),
             transfers: config.transfers,
             incidents: config.incidents.clone(),
             traces: Arc::clone(&traces),
@@ -169,6 +172,7 @@ impl Shards {
                 mailboxes,
                 commit,
                 store: config.store,
+                catalog: config.catalog,
                 lease,
                 recovered,
                 damaged,

@@ -2,18 +2,23 @@
 //! message is due and about where it is; the rest is read from the log here, so that no turn waits
 //! for it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use warren_convert::amqp091::BARE;
 use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::Scheduled;
-use warren_store::LogStore;
+use warren_store::StoreError;
 
 use super::Shards;
+use crate::integrity::LogReader;
 
 /// How much of the log one read gets, in bytes; at least one entry.
 const READ: usize = 1 << 20;
+/// How long to wait for the repair of an entry. The node that forwarded the request waits a little longer.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message that waits for its time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,16 +37,19 @@ pub struct ScheduledMessage {
 
 impl Shards {
     /// The first messages in a waiting room that are due after this time and offset, in the order in
-    /// which they are due; at most so many. `None` unless this node leads it.
+    /// which they are due; at most so many. `None` unless this node leads it and can read them.
     pub async fn scheduled(&self, room: QueueId, after: (u64, u64), most: usize) -> Option<Vec<ScheduledMessage>> {
-        let wanted = self.of(room).look(move |shard| shard.scheduled(room, after, most)).await?;
-        let store = self.inner.store.clone();
-        tokio::task::spawn_blocking(move || read(&*store, room, wanted)).await.ok()
+        let found = self.of(room).look(move |shard| shard.scheduled(room, after, most).zip(shard.stored_log(room)));
+        let ((wanted, log), shards) = (found.await?, self.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            read(LogReader::new(&*shards.inner.store, &shards, room, log).with_repair_timeout(REPAIR_TIMEOUT), wanted)
+        });
+        reading.await.ok()?.ok()
     }
 }
 
 /// Reads what is not known of these messages. Those that have left meanwhile are left out.
-fn read(store: &dyn LogStore, room: QueueId, mut wanted: Vec<Scheduled>) -> Vec<ScheduledMessage> {
+fn read(mut reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, StoreError> {
     wanted.sort_unstable_by_key(|wanted| wanted.offset);
     let mut found = Vec::with_capacity(wanted.len());
     let mut entries = Vec::new();
@@ -59,14 +67,13 @@ fn read(store: &dyn LogStore, room: QueueId, mut wanted: Vec<Scheduled>) -> Vec<
             }
             let from = next.max(entry);
             // The log may have been cut off below the message, which is settled then.
-            entries = store.read(room, from, READ).unwrap_or_default();
-            entries.retain(|entry| record::check(entry).is_ok());
+            entries = reader.read(from, READ)?;
             let Some(last) = entries.last().and_then(|entry| record::position(entry).ok()) else { break };
             next = last.index.next();
         }
     }
     found.sort_unstable();
-    found
+    Ok(found)
 }
 
 enum Look {
@@ -112,9 +119,10 @@ mod tests {
     use warren_replication::record::{Entry, Record};
     use warren_replication::step::Write;
     use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session};
-    use warren_store::MemoryStore;
+    use warren_store::{LogStore, MemoryStore};
 
     use super::*;
+    use crate::integrity::testing::FakeRepairs;
 
     #[test]
     fn what_waits_is_found_wherever_it_is_and_what_has_left_is_not() {
@@ -144,7 +152,8 @@ mod tests {
         store.write(&[(room, Some(Write::Append { first: Index(1), entries }))]).unwrap();
         let wanted = [(50, 8, 1), (40, 3, 2), (60, 2, 1), (10, 99, 5)];
         let wanted = wanted.map(|(due, offset, entry)| Scheduled { due, offset, entry: Index(entry) });
-        let found = read(&store, room, wanted.to_vec());
+        let repairs = FakeRepairs::of(std::sync::Arc::new(store), room);
+        let found = read(repairs.reader(), wanted.to_vec()).unwrap();
         let found: Vec<_> =
             found.into_iter().map(|it| (it.due, it.offset, it.id, it.routing_key, it.bytes - READ)).collect();
         let expected = [
@@ -153,5 +162,9 @@ mod tests {
             (60, 2, Some("m2".into()), "k2".into(), 2),
         ];
         assert_eq!(found, expected);
+
+        repairs.replace(Index(2), Bytes::new());
+        assert!(read(repairs.reader(), wanted.to_vec()).is_err(), "a damaged entry is not skipped");
+        assert_eq!(repairs.reported(), [Index(2)]);
     }
 }

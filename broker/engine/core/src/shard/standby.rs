@@ -9,6 +9,7 @@ use warren_shard::step::Input;
 use super::mailbox::Mail;
 use super::{Shards, now};
 use crate::backup::{Saved, is_live};
+use crate::integrity::LogReader;
 
 /// How many bytes of a log are read at a time.
 const READ: usize = 256 << 10;
@@ -42,16 +43,18 @@ impl Shards {
     pub fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved> {
         let (live, mut index) = (&contents.live, contents.entry);
         let (mut found, mut wanted) = (Vec::new(), live.first_from(from));
+        let mut reader = LogReader::new(&*self.inner.store, self, queue, contents.log.clone());
         let mut entries = Vec::new().into_iter();
         while let Some(first) = wanted.filter(|_| *budget > 0) {
             if entries.len() == 0 {
-                entries = self.inner.store.read(queue, index, READ).unwrap_or_default().into_iter();
+                // The standby's next request finds the entry repaired, or goes to another leader.
+                entries = reader.read(index, READ).unwrap_or_default().into_iter();
             }
             let Some(entry) = entries.next() else { break };
             index = index.next();
             let Ok(here) = record::offsets(&entry) else { break };
             if first < here.end {
-                let read = record::check(&entry).ok().and(record::time(&entry).ok().zip(record::messages(&entry).ok()));
+                let read = record::time(&entry).ok().zip(record::messages(&entry).ok());
                 let Some((time, messages)) = read.filter(|_| here.start <= first) else { break };
                 let messages = messages
                     .into_iter()

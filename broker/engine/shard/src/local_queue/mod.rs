@@ -1,11 +1,13 @@
 //! One queue on one node: the replica, if the node has a copy; the leader side, if it leads the
 //! queue; and the client side for clients that are connected here. `actions` carries out what the
 //! replica asks for, `reads` handles what is read back from the store, `idle` gives memory back.
-//! `assignment` follows the catalog, `retention` keeps a replica that has moved away, and `counting` writes the counters to the log.
+//! `assignment` follows the catalog, `retention` keeps a replica that has moved away, `damage` takes reports of damage,
+//! and `counting` writes the counters to the log.
 
 mod actions;
 mod assignment;
 mod counting;
+mod damage;
 mod idle;
 mod leading;
 mod reads;

@@ -12,6 +12,7 @@ import { fetchFrom, publish } from '../lib/messages.js';
 import { partitionTable } from '../lib/partitions.js';
 import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
+import { verify } from '../lib/verify.js';
 import { may, readOnly } from '../lib/who.js';
 import { stateOf } from './queues.js';
 
@@ -271,6 +272,7 @@ function replicaSection(where, name, one, down) {
       may.administrate() &&
         waits &&
         h('button', { onclick: () => act('sync', 'Synchronization started') }, 'Synchronize'),
+      may.administrate() && h('button', { onclick: () => verify(one.vhost, name) }, 'Verify…'),
       may.administrate() &&
         parts.some((part) => !part.leader) &&
         h('button', { class: 'risky', onclick: () => elect(where, name) }, 'Force election…'),

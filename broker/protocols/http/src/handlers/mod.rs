@@ -42,4 +42,5 @@ pub(crate) mod super_streams;
 pub(crate) mod timeline;
 pub(crate) mod traces;
 pub(crate) mod users;
+pub(crate) mod verification;
 pub(crate) mod vhosts;

@@ -7,7 +7,7 @@ use crate::auth::access::{
 use crate::auth::sessions;
 use crate::handlers::{
     about, backup, balance, connectivity, definitions, degraded, drills, incidents, leaders, nodes, overview,
-    parameters, spans, timeline,
+    parameters, spans, timeline, verification,
 };
 use crate::listing::LIST;
 use crate::routes::operations::Operations;
@@ -23,6 +23,9 @@ pub(super) fn add(operations: Operations) -> Operations {
         .query(&[backup::SCOPE])
         .post(backup::LOCAL, PEER_ADMINISTRATOR, "Internal: this node's part of a backup", backup::local)
         .get(backup::RESTORED, PEER_ADMINISTRATOR, "Internal: messages already restored to a queue", backup::restored)
+        .post("/api/verify", ADMINISTRATOR, "Reads and compares the replicas of queues", verification::verify)
+        .body(verification::SCOPE)
+        .post(verification::LOCAL, PEER_ADMINISTRATOR, "Internal: reads a replica on this node", verification::local)
         .get("/api/definitions", ADMINISTRATOR, "Exports definitions", definitions::export)
         .query(&[definitions::DOWNLOAD])
         .post("/api/definitions", ADMINISTRATOR, "Imports definitions; removes nothing", definitions::import)

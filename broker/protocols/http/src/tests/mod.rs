@@ -73,6 +73,12 @@ impl QueueStore for Empty {
     }
 }
 
+impl warren_verification::LocalReplicas for Empty {
+    fn inspect(&self, _: warren_verification::Request) -> warren_verification::Reply {
+        warren_verification::Reply::NoReplica
+    }
+}
+
 impl Replicas for Empty {
     fn stream_contents(
         &self,
@@ -108,6 +114,7 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
         links: Arc::default(),
         metrics: Arc::new(Metrics::new(cluster.clone(), cluster.clone(), registry).with_mqtt(mqtt)),
         backups: Backups::new(cluster.clone(), empty.clone()),
+        verification: warren_verification::Verification::new(cluster.clone(), empty.clone()),
         standby: Standby::new(cluster.clone(), empty.clone(), empty),
     }
 }

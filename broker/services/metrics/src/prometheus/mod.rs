@@ -9,6 +9,7 @@ mod groups;
 mod incidents;
 mod mqtt;
 mod rabbitmq;
+mod scrub;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
@@ -129,6 +130,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
         resources,
         policy_file,
         certificates,
+        scrub,
         ..
     } = service.cluster.stats();
     gauge(registry, "serving", "1 if the node serves clients", service.cluster.health().is_ok().into());
@@ -152,6 +154,9 @@ fn node(registry: &mut Registry, service: &Metrics) {
         ("disk_free_limit_bytes", "Free space below which publishers are blocked", resources.disk_free_limit),
     ] {
         gauge(registry, name, help, bytes);
+    }
+    if let Some(stats) = scrub {
+        scrub::register(registry, stats);
     }
     if let Some(in_force) = policy_file {
         gauge(

@@ -24,6 +24,16 @@ fn a_sleeping_queue_knows_what_is_held_and_tells_its_status() {
 }
 
 #[test]
+fn the_scrubber_does_not_wake_a_sleeping_queue() {
+    let mut node = Node::new();
+    node.publish(&[b"a"]);
+    idle(&mut node);
+    let queue = node.shard.replicas().next().unwrap();
+    assert!(node.shard.stored_log(queue).unwrap().durable.0 > 1);
+    assert_eq!(node.shard.asleep(), 1);
+}
+
+#[test]
 fn the_status_of_a_sleeping_queue_follows_the_lease_and_what_wakes_it() {
     let mut node = Node::new();
     idle(&mut node);

@@ -1,0 +1,40 @@
+//! Connects the readers of logs to the replicas, which repair what the readers find.
+
+use warren_replication::replica::StoredLog;
+use warren_replication::types::{Position, QueueId};
+use warren_shard::step::Input;
+
+use super::Shards;
+use super::mailbox::Mail;
+use crate::integrity::Repairs;
+
+impl Shards {
+    /// The queues that have a replica on this node, in no particular order.
+    pub async fn replicas(&self) -> Vec<QueueId> {
+        let mut queues = Vec::new();
+        for mailbox in &self.inner.mailboxes {
+            queues.extend(mailbox.look(|shard| Some(shard.replicas().collect::<Vec<_>>())).await.unwrap_or_default());
+        }
+        queues
+    }
+}
+
+impl Repairs for Shards {
+    fn stored_log(&self, queue: QueueId) -> Option<StoredLog> {
+        let (answer, answered) = std::sync::mpsc::sync_channel(1);
+        self.of(queue).put(Mail::Look(Box::new(move |shard| drop(answer.send(shard.stored_log(queue))))));
+        answered.recv().ok()?
+    }
+
+    fn entry_damaged(&self, queue: QueueId, position: Position) {
+        self.of(queue).put(Mail::Input(Input::EntryDamaged(queue, position)));
+    }
+
+    fn checkpoint_damaged(&self, queue: QueueId) {
+        self.of(queue).put(Mail::Input(Input::CheckpointDamaged(queue)));
+    }
+
+    fn name(&self, queue: QueueId) -> String {
+        self.inner.catalog.name(queue)
+    }
+}

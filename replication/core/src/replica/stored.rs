@@ -1,0 +1,61 @@
+//! Support for readers that bypass the shard, such as backups and the scrubber (§5.4).
+
+use super::Replica;
+use crate::log::position_in;
+use crate::step::Action;
+use crate::types::{Clock, Damage, Index, Position};
+
+/// What a replica expected its store to hold at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredLog {
+    /// The entry before the first retained one.
+    pub base: Index,
+    /// The last entry that is certain to be in the store.
+    pub durable: Index,
+    /// The commit index, as far as the replica knows it.
+    pub commit: Index,
+    /// The damage that the replica knows of.
+    pub damage: Option<Damage>,
+    /// The first position of each epoch.
+    pub history: Vec<Position>,
+}
+
+impl StoredLog {
+    /// The position of the entry at an index up to `durable`.
+    #[must_use]
+    pub fn position(&self, index: Index) -> Position {
+        position_in(&self.history, index)
+    }
+
+    /// Whether the log has another entry at this position's index. Beyond `durable`, the store may still hold entries
+    /// whose truncation is being written, so nothing there is a contradiction.
+    #[must_use]
+    pub fn contradicts(&self, position: Position) -> bool {
+        position.index <= self.durable && self.position(position.index) != position
+    }
+}
+
+impl Replica {
+    /// The entries that the store must hold now.
+    #[must_use]
+    pub fn stored_log(&self) -> StoredLog {
+        StoredLog {
+            base: self.base().index,
+            durable: self.durable(),
+            commit: self.commit(),
+            damage: self.damage(),
+            history: self.state.log.history().to_vec(),
+        }
+    }
+
+    /// Replaces a damaged checkpoint in the store with one of the state in memory, and releases no entry.
+    ///
+    /// Does nothing if the replica is lost, because a valid checkpoint would hide that from the next process, or if
+    /// its state is ahead of the disk, in which case a checkpoint is already being written.
+    pub fn rewrite_checkpoint(&mut self, clock: Clock, out: &mut Vec<Action>) {
+        if !self.stopped && !self.state.damaged.is_lost() && self.commit() <= self.durable() {
+            let now = self.at(clock);
+            self.state.take_checkpoint(now, Index(0), out);
+        }
+    }
+}

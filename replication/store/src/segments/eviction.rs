@@ -1,0 +1,46 @@
+//! Drops stored data from the page cache, so that a check of it reads the disk. Eviction is only a hint to the
+//! kernel, and a file that cannot be opened fails the read that follows, so errors are ignored.
+
+use std::fs::{self, File};
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+use rustix::fs::{Advice, fadvise};
+use warren_replication::types::{Index, QueueId};
+
+use super::SegmentId;
+use super::file::{PAGE, path};
+use crate::database::Database;
+use crate::keys::Stored;
+
+impl Database {
+    /// Evicts those of these entries that are in segments, up to about `max_bytes` of the log.
+    pub fn evict_entries(&self, queue: QueueId, indexes: Range<Index>, max_bytes: usize) {
+        let (mut bytes, mut open) = (0, None::<(SegmentId, File)>);
+        let _ = self.logs.locations(queue, indexes.start.0..indexes.end.0, |_, stored| match stored {
+            _ if bytes >= max_bytes => {}
+            Stored::Inline(entry) => bytes += entry.len(),
+            Stored::At(location) => {
+                bytes += location.length as usize;
+                if open.as_ref().is_none_or(|(segment, _)| *segment != location.segment) {
+                    let file = File::open(path(&self.logs.segments.directory, location.segment));
+                    open = file.ok().map(|file| (location.segment, file));
+                }
+                // The kernel keeps pages that the range covers only in part.
+                let start = location.offset - location.offset % PAGE as u64;
+                let end = (location.offset + u64::from(location.length)).next_multiple_of(PAGE as u64);
+                if let Some((_, file)) = &open {
+                    let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+                }
+            }
+        });
+    }
+
+    /// Evicts RocksDB's table files, which hold the checkpoints and small entries of all queues.
+    pub fn evict_tables(&self) {
+        let files = fs::read_dir(self.logs.db.path()).into_iter().flatten().flatten().map(|file| file.path());
+        for table in files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")) {
+            let _ = File::open(table).map(|file| fadvise(&file, 0, None, Advice::DontNeed));
+        }
+    }
+}
