@@ -36,6 +36,11 @@ class Copies(unittest.TestCase):
             sender = client.sender(declare(client, kind, kind))
             annotated = (message(header={"durable": True}, annotations={"x-opt-own": 1}) + bare for bare in BARE)
             self.assertEqual(sender.publish(*annotated), ["accepted"] * 3)
+        address = declare(client, "annotated", "quorum")
+        client.sender(address).publish(message(b"0"))
+        receiver = client.receiver(address)
+        client.settle("modified", take(receiver, 1)[0].id, failed=True, annotations=symbolic({"x-opt-reason": "busy"}))
+        receiver.detach()
         receiver = client.receiver("news", **SUBSCRIPTION)
         client.send("detach", handle=receiver.handle, closed=False)
         client.receive("detach", receiver.handle)
@@ -46,6 +51,8 @@ class Copies(unittest.TestCase):
     def check(self, client):
         for receiver in (client.receiver("/queues/quorum"), client.receiver("/queues/stream", filter=STREAM_START)):
             self.assertEqual([(it.bare, it.annotations["x-opt-own"]) for it in take(receiver, 3)], [(bare, 1) for bare in BARE])
+        (annotated,) = take(client.receiver("/queues/annotated"), 1)
+        self.assertEqual((annotated.header.delivery_count, annotated.annotations.get("x-opt-reason")), (1, "busy"))
         # The subscription has its binding and its selector before its consumer returns.
         self.assertEqual(client.sender("news", capabilities=symbols("topic")).publish(news(4, keep=False), news(5)), ["accepted"] * 2)
         receiver = client.receiver("news", **SUBSCRIPTION)

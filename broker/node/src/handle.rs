@@ -374,7 +374,12 @@ impl QueueStore for Node {
             let has_state = |queue| state.reads_format_3() && state.queue(queue).is_some_and(|queue| queue.is_stream());
             queues
                 .into_iter()
-                .map(|queue| Wanted { queue, is_room: is_room(queue), has_state: has_state(queue) })
+                .map(|queue| Wanted {
+                    queue,
+                    is_room: is_room(queue),
+                    has_state: has_state(queue),
+                    has_saved_state: state.reads_format_4(),
+                })
                 .collect::<Vec<_>>()
         };
         let (database, shards) = (Arc::clone(&self.database), self.shards.clone());

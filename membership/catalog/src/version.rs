@@ -25,6 +25,9 @@ use super::unclean::Takeover;
 /// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4.
 pub const VERSION: u32 = 9;
 
+/// The first version whose nodes can read storage format 4.
+pub const FORMAT_4: u32 = 9;
+
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,7 +88,7 @@ impl State {
     /// Whether every node can read storage format 4.
     #[must_use]
     pub const fn reads_format_4(&self) -> bool {
-        self.version >= 9
+        self.version >= FORMAT_4
     }
 
     /// Whether the arguments and policy keys for message groups and partitions have an effect.

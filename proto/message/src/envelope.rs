@@ -12,6 +12,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::history::{History, MessageState};
 use crate::origin::{Origin, Producer, RemoteQueue};
 use crate::transaction::{Part, Transactional};
 use crate::varint;
@@ -78,17 +79,22 @@ pub struct Annotations {
     pub delivery_time: Option<u64>,
     /// The publisher's client ID, by which a subscription can exclude its own client's messages.
     pub client: Option<Bytes>,
+    /// Set if a former active site hands the message over. It then supersedes no record of a compacted stream that was
+    /// written since the takeover.
+    pub is_late: bool,
     /// Removed by the queue's leader before it stores the message.
     pub sender: Sender,
 }
 
-/// The identities by which a queue recognizes a repeated publish.
+/// The identities by which a queue recognizes a repeated publish, and the history of a copied message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Sender {
     /// The position in a session or in another queue.
     pub origin: Option<Origin>,
     /// The position in a named producer's sequence.
     pub producer: Option<Producer>,
+    /// Set if a restore or a standby site copies the message from the queue that `origin` names.
+    pub history: Option<Box<History>>,
 }
 
 /// A change to delayed messages.
@@ -148,9 +154,11 @@ mod tag {
     pub(super) const FILTER_VALUE: u8 = 37;
     pub(super) const DELIVERY_TIME: u8 = 38;
     pub(super) const CLIENT: u8 = 39;
+    pub(super) const LATE: u8 = 40;
     /// This and all higher tags belong to the sender.
     pub(super) const ORIGIN: u8 = 128;
     pub(super) const PRODUCER: u8 = 129;
+    pub(super) const HISTORY: u8 = 130;
 }
 
 impl Envelope {
@@ -178,6 +186,7 @@ impl Envelope {
             filter_value,
             delivery_time,
             client,
+            is_late,
             sender,
         } = annotations;
         // Quorum queues deliver priorities above 4 first, without any argument.
@@ -216,11 +225,19 @@ impl Envelope {
         if let Some(notify) = notify {
             put_field(scratch, tag::NOTIFY, notify.check_after.as_slice(), &[]);
         }
+        if *is_late {
+            put_field(scratch, tag::LATE, &[], &[]);
+        }
         if let Some(Origin { queue: RemoteQueue { cluster, name, queue }, sequence, floor }) = sender.origin {
             put_field(scratch, tag::ORIGIN, &[cluster, name, queue, sequence, floor], &[]);
         }
         if let Some(Producer { name, epoch, sequence, allows_gaps }) = &sender.producer {
             put_field(scratch, tag::PRODUCER, &[*epoch, *sequence, u64::from(*allows_gaps)], name);
+        }
+        if let Some(history) = &sender.history {
+            let mut state = BytesMut::new();
+            history.state.encode(&mut state);
+            put_field(scratch, tag::HISTORY, &[history.time], &state);
         }
         EncodedEnvelope(scratch.split().freeze())
     }
@@ -403,6 +420,7 @@ impl EncodedEnvelope {
                 tag::FILTER_VALUE => annotations.filter_value = bytes(),
                 tag::DELIVERY_TIME => annotations.delivery_time = number(value),
                 tag::CLIENT => annotations.client = bytes(),
+                tag::LATE => annotations.is_late = true,
                 _ => self.read_sender(tag, value, &mut annotations.sender),
             }
         }
@@ -428,6 +446,11 @@ impl EncodedEnvelope {
             && let Some([epoch, sequence, gaps]) = numbers(&mut value)
         {
             sender.producer = Some(Producer { name: self.0.slice_ref(value), epoch, sequence, allows_gaps: gaps != 0 });
+        } else if tag == tag::HISTORY
+            && let Some([time]) = numbers(&mut value)
+            && let Ok(state) = MessageState::decode(&mut value)
+        {
+            sender.history = Some(Box::new(History { time, state }));
         }
     }
 }

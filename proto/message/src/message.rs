@@ -1,10 +1,15 @@
 //! A published message.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::block::Row;
-use crate::envelope::{EncodedEnvelope, Format};
+use crate::envelope::{EncodedEnvelope, Envelope, Format};
+
+/// The exchange of a placeholder. It is not UTF-8, so no exchange has this name.
+const PLACEHOLDER: &[u8] = &[0xfe];
 
 /// A published message, or a batch of messages that is stored as its publisher sent it. The fields are
 /// slices of the buffer that it was read into, or of its log entry.
@@ -29,6 +34,23 @@ impl Message {
     #[must_use]
     pub fn bare(exchange: Bytes, routing_key: Bytes, properties: Bytes, body: Bytes) -> Self {
         Self { exchange, routing_key, envelope: EncodedEnvelope::default(), properties, body }
+    }
+
+    /// Placeholders, with their first offsets, for a range of a stream whose records key compaction has removed. A copy of
+    /// the stream assigns these offsets and stores nothing for them, so it has the same bounds.
+    pub fn placeholders(offsets: Range<u64>) -> impl Iterator<Item = (u64, Self)> {
+        let end = offsets.end;
+        offsets.step_by(Envelope::MAX_BATCH as usize).map(move |first| {
+            let batch = Some((end - first).min(Envelope::MAX_BATCH.into()) as u32);
+            let envelope = Envelope { batch, ..Envelope::default() }.encode();
+            (first, Self { exchange: Bytes::from_static(PLACEHOLDER), envelope, ..Self::default() })
+        })
+    }
+
+    /// Whether it is one of [`Self::placeholders`].
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        self.exchange == PLACEHOLDER
     }
 
     /// Borrows its parts.

@@ -52,6 +52,7 @@ pub fn weight(message: &QueueMessage) -> usize {
                 NamedRequest::StorePosition { name, position, .. } => {
                     name.len() + position.as_ref().map_or(0, |(_, metadata)| metadata.len())
                 }
+                NamedRequest::RestoreKeys(keys) => size_of_val(&keys[..]),
                 _ => MESSAGE,
             },
             ToLeader::Settle { offsets, .. } => offsets.len(),

@@ -45,6 +45,8 @@ pub enum NamedRequest {
     Truncate(Offset),
     /// Completes a stream's restore with an encoded [`StreamState`](warren_replication::stream_state::StreamState).
     Restore(Bytes),
+    /// Adds deduplication keys from a backup, each with its expiry in milliseconds since 1970. Requires storage format 4.
+    RestoreKeys(Vec<(u128, u64)>),
 }
 
 /// The condition for storing a position.

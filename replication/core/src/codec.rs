@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 pub(crate) use warren_message::Malformed;
-use warren_message::RemoteQueue;
+use warren_message::{MessageState, RemoteQueue};
 
 use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session, SessionKind};
 
@@ -102,6 +102,11 @@ impl<'a> Reader<'a> {
         Ok(Bytes::copy_from_slice(self.bytes(length)?))
     }
 
+    /// Reads what [`put_states`] wrote.
+    pub(crate) fn states<C: FromIterator<(u64, MessageState)>>(&mut self) -> Result<C, Malformed> {
+        (0..self.count(4)?).map(|_| Ok((self.varint()?, MessageState::decode(&mut self.rest)?))).collect()
+    }
+
     pub(crate) fn sender(&mut self) -> Result<Sender, Malformed> {
         let session = self.session()?;
         if session.channel != 0 || session.opened != NEVER_OPENED {
@@ -110,6 +115,15 @@ impl<'a> Reader<'a> {
         let Process { node, incarnation, .. } = session.process;
         let queue = session.encoded_connection();
         Ok(Sender::RemoteQueue(RemoteQueue { cluster: node.0, name: incarnation.0, queue }))
+    }
+}
+
+/// Writes the states of messages with their offsets.
+pub(crate) fn put_states<'a>(out: &mut BytesMut, states: impl ExactSizeIterator<Item = (u64, &'a MessageState)>) {
+    out.put_varint(states.len() as u64);
+    for (offset, state) in states {
+        out.put_varint(offset);
+        state.encode(out);
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) struct EntryBuilder {
     pub(crate) offsets: u64,
     /// The approximate size of the entry.
     pub(crate) bytes: usize,
+    /// Set if the messages are copied from another stream: the time that they have there.
+    pub(crate) copied_time: Option<u64>,
     /// Since when the entry has been waiting.
     waits: Option<Moment>,
     /// When a turn must seal the entry, if nothing else causes one before.

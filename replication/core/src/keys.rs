@@ -26,6 +26,17 @@ impl Keys {
         self.until.get(&key).is_some_and(|until| time < *until)
     }
 
+    /// Until when this key holds, in milliseconds since 1970; 0 if it is unknown.
+    #[must_use]
+    pub fn until(&self, key: Key) -> u64 {
+        self.until.get(&key).copied().unwrap_or(0)
+    }
+
+    /// All keys with their expiry times, by ascending key.
+    pub fn iter(&self) -> impl Iterator<Item = (Key, u64)> {
+        self.until.iter().map(|(key, until)| (*key, *until))
+    }
+
     /// How many are remembered.
     #[must_use]
     pub fn len(&self) -> usize {

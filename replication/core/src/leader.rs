@@ -1,6 +1,7 @@
 //! The leader's side (§4). It appends entries, sends them to the mirrors, commits what every
 //! replica that counts has on disk, and maintains the in-sync set.
 
+mod copying;
 mod counting;
 mod named;
 mod publishing;
@@ -43,6 +44,8 @@ pub(crate) struct Leader {
     producers: Producers,
     /// The last [`Note::MaxTimestamp`] in the log.
     max_timestamp: Option<u64>,
+    /// The time of this epoch's last entry with messages.
+    message_time: u64,
     /// The counters, including the next entry.
     counters: Counters,
     /// The last counters in the log.
@@ -104,6 +107,7 @@ impl Leader {
             keys,
             producers,
             max_timestamp: named::inherited_max_timestamp(state),
+            message_time: 0,
             counters,
             noted: counters,
             mirrors: BTreeMap::new(),
@@ -179,6 +183,9 @@ impl Leader {
 
     pub(crate) fn propose(&mut self, state: &mut ReplicaState, now: Moment, proposal: Proposal, out: &mut Vec<Action>) {
         match proposal {
+            Proposal::Publish { session, floor, prev, messages, terms: Some(terms) } if terms.copies_stream => {
+                self.publish_copies((session, floor, prev), messages, *terms, (state, now), out);
+            }
             Proposal::Publish { session, floor, prev, messages, terms } => {
                 self.publish(
                     (session, floor, prev),
@@ -199,6 +206,7 @@ impl Leader {
             }
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
             Proposal::Note(note) => self.note(note),
+            Proposal::Keys { keys, most } => self.builder.keys(keys, most),
             // A watermark never falls, so this record changes nothing.
             Proposal::Flush => self.builder.watermark(Offset(0)),
             Proposal::Watermark(offset) => self.builder.watermark(offset),
@@ -214,15 +222,7 @@ impl Leader {
                     self.builder.end_origin(queue);
                 }
             }
-            Proposal::SkipTo(offset) => {
-                if offset > self.next_offset(state) {
-                    // The messages of an entry have consecutive offsets.
-                    if self.builder.offsets > 0 {
-                        self.append(state, now, out);
-                    }
-                    state.log.skip_to(offset);
-                }
-            }
+            Proposal::SkipTo(offset) => self.skip_to(offset, state, now, out),
         }
         if self.builder.offsets >= MAX_OFFSETS {
             self.append(state, now, out);
@@ -243,22 +243,24 @@ impl Leader {
 
     /// Writes one entry to the own store and sends it to all mirrors at the same time (§4.1).
     fn append(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let EntryBuilder { mut records, blocks, messages, offsets, .. } = std::mem::take(&mut self.builder);
+        let EntryBuilder { mut records, blocks, messages, offsets, copied_time, .. } =
+            std::mem::take(&mut self.builder);
         self.counters.stored += offsets;
-        if state.format_3 && self.noted != self.counters {
+        // A copied stream should not be larger than its original, so the counters wait for another entry.
+        if state.format_3 && self.noted != self.counters && copied_time.is_none() {
             self.noted = self.counters;
             records.push(Record::Note(Note::Counters(Box::new(self.counters))));
         }
         let position = Position { epoch: state.known, index: state.log.last().index.next() };
         let reuse = mutation::on(Mutation::ReuseOffset);
         let first_offset = if reuse { state.queue_state.next_offset() } else { state.log.next_offset() };
-        // The expiry of messages is based on this time, so it never goes back (§3).
-        let time = state.wall.max(state.log.time());
+        let time = self.entry_time(copied_time, offsets, state);
         records.extend(self.timestamp_note(&messages, time, state));
         let layout = Layout::choose(&messages, state.format_3 || !blocks.is_empty());
         let committed = state.queue_state.applied().index;
         let bytes =
             Entry::encode_with_blocks(layout, (position, first_offset, time, committed), &records, &blocks, &messages);
+        let bytes = if copied_time.is_some() { copying::without_placeholders(bytes, &messages) } else { bytes };
         let expiring = record::has_special(&blocks, &messages);
         let entry = Entry { position, first_offset, time, messages: offsets as u32, expiring, committed, records };
         if state.assignment.as_ref().is_some_and(|assignment| assignment.max_lag.is_some()) {

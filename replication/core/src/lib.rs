@@ -39,6 +39,7 @@ pub mod recovery;
 pub mod replica;
 mod replica_state;
 pub mod reserved;
+pub mod saved_state;
 #[cfg(test)]
 mod scenarios;
 pub mod session;

@@ -7,15 +7,18 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use warren_message::Annotation;
+use warren_message::{Annotation, MessageState, MovedBack};
 
-use crate::codec::{Malformed, Reader, Writer};
+use crate::codec::{Malformed, Reader, Writer, put_states};
 use crate::counters::Counters;
 use crate::positions::{Positions, StoredPosition};
 use crate::producers::{ProducerState, Producers};
 use crate::ranges::{self, RangeSet};
 use crate::recipients::Recipients;
 use crate::types::{Offset, Process};
+
+/// The reason in a [`Note::Leaving`] for a message that exceeds a length limit.
+pub const REFUSED: u8 = 2;
 
 /// One decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -67,6 +70,22 @@ pub enum Note {
     MaxTimestamp(u64),
     /// Replaces the annotations that consumers have added to the message with this offset.
     Annotated(u64, Vec<Annotation>),
+    /// Replaces the delivery counts of the messages with these offsets, and all notes on them, with their state in the
+    /// queue that they were copied from. Requires storage format 4.
+    Copied(Vec<(u64, MessageState)>),
+    /// Replaces the previous exemption. Requires storage format 4.
+    Exemption(Exemption),
+}
+
+/// Copied messages may exceed the length limits under which they arrived, for as long as any of them is live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Exemption {
+    /// The offset after the last copied message.
+    pub below: Offset,
+    /// The limit on the number of messages. Another value ends the exemption.
+    pub max_length: Option<u64>,
+    /// The same for the limit on bytes.
+    pub max_bytes: Option<u64>,
 }
 
 /// A purge and its result, so that a repeated request gets the same answer and removes nothing.
@@ -124,6 +143,7 @@ struct QueueNotes {
     aborted: BTreeMap<(u64, Offset), Offset>,
     max_timestamp: Option<u64>,
     recipients: Option<Recipients>,
+    exemption: Option<Exemption>,
 }
 
 impl QueueNotes {
@@ -143,6 +163,7 @@ impl QueueNotes {
             marker,
         }));
         notes.extend(self.max_timestamp.map(Note::MaxTimestamp));
+        notes.extend(self.exemption.map(Note::Exemption));
         notes
     }
 }
@@ -159,16 +180,22 @@ const RECIPIENTS: u8 = 9;
 const ABORTED: u8 = 10;
 const MAX_TIMESTAMP: u8 = 11;
 const ANNOTATED: u8 = 12;
+const COPIED: u8 = 13;
+const EXEMPTION: u8 = 14;
 
 impl Note {
     /// Its approximate encoded size in bytes.
     pub(crate) fn weight(&self) -> usize {
+        let annotated =
+            |all: &[Annotation]| -> usize { all.iter().map(|(name, value)| 1 + (name.len() + value.len()) / 16).sum() };
         16 * match self {
             Self::Paused(pauses) => pauses.len(),
             Self::MovedBack(offsets) => offsets.len(),
             Self::Leaving { offsets, .. } => offsets.iter().count(),
             Self::Usage(_) | Self::Counters(_) | Self::Aborted { .. } | Self::MaxTimestamp(_) => 1,
-            Self::Annotated(_, all) => all.iter().map(|(name, value)| 1 + (name.len() + value.len()) / 16).sum(),
+            Self::Annotated(_, all) => annotated(all),
+            Self::Copied(states) => states.iter().map(|(_, state)| 1 + annotated(&state.annotations)).sum(),
+            Self::Exemption(_) => 1,
             Self::Purges(purges) => 3 * purges.len(),
             Self::Recipients(recipients) => 1 + 2 * recipients.processes.len(),
             Self::Producer { name, .. } => 2 + name.len() / 16,
@@ -242,6 +269,16 @@ impl Note {
                 out.put_u8(RECIPIENTS);
                 recipients.encode(out);
             }
+            Self::Copied(states) => {
+                out.put_u8(COPIED);
+                put_states(out, states.iter().map(|(offset, state)| (*offset, state)));
+            }
+            Self::Exemption(Exemption { below, max_length, max_bytes }) => {
+                out.put_u8(EXEMPTION);
+                out.put_varint(below.0);
+                out.put_optional(*max_length);
+                out.put_optional(*max_bytes);
+            }
         }
     }
 
@@ -280,6 +317,12 @@ impl Note {
                 Self::Annotated(offset, annotations.collect::<Result<_, Malformed>>()?)
             }
             RECIPIENTS => Self::Recipients(Recipients::decode(from)?),
+            COPIED => Self::Copied(from.states()?),
+            EXEMPTION => Self::Exemption(Exemption {
+                below: Offset(from.varint()?),
+                max_length: from.optional()?,
+                max_bytes: from.optional()?,
+            }),
             _ => return Err(Malformed("unknown note")),
         })
     }
@@ -299,9 +342,15 @@ impl Usage {
 }
 
 impl Notes {
-    /// Paused offsets, each with the end of its pause. That time may have passed.
-    pub fn paused(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.paused.iter().map(|(offset, until)| (*offset, *until))
+    /// The paused offsets in this range, each with the end of its pause. That time may have passed.
+    pub fn paused(&self, offsets: Range<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.paused.range(offsets).map(|(offset, until)| (*offset, *until))
+    }
+
+    /// Whether any offset in this range was moved back.
+    #[must_use]
+    pub fn has_moved_back(&self, offsets: Range<u64>) -> bool {
+        self.moved_back.range(offsets).next().is_some()
     }
 
     /// The offsets that were moved back, in that order. Each is behind all messages below the
@@ -380,6 +429,45 @@ impl Notes {
         self.queue.recipients.as_ref()
     }
 
+    /// The last exemption that was noted.
+    #[must_use]
+    pub fn exemption(&self) -> Option<Exemption> {
+        self.queue.exemption
+    }
+
+    /// Adds the notes on messages to their states.
+    pub(crate) fn describe(&self, states: &mut BTreeMap<u64, MessageState>) {
+        for (offset, until) in &self.paused {
+            states.entry(*offset).or_default().paused_until = Some(*until);
+        }
+        for (&offset, &(next, number)) in &self.moved_back {
+            states.entry(offset).or_default().moved_back =
+                Some(MovedBack { distance: next.saturating_sub(offset), number });
+        }
+        for (reason, offsets) in &self.leaving {
+            offsets.iter().flatten().for_each(|offset| states.entry(offset).or_default().leaving = Some(*reason));
+        }
+        for (offset, annotations) in &self.annotated {
+            states.entry(*offset).or_default().annotations.clone_from(annotations);
+        }
+    }
+
+    /// Replaces all notes on a message.
+    fn replace(&mut self, offset: u64, state: &MessageState) {
+        self.forget(offset..offset + 1);
+        self.paused.extend(state.paused_until.map(|until| (offset, until)));
+        if let Some(MovedBack { distance, number }) = state.moved_back {
+            self.moved_back.insert(offset, (offset.saturating_add(distance), number));
+            self.moves = self.moves.max(number);
+        }
+        if let Some(reason) = state.leaving {
+            self.leaving.entry(reason).or_default().insert_one(offset);
+        }
+        if !state.annotations.is_empty() {
+            self.annotated.insert(offset, state.annotations.clone());
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.counters.is_none() && *self == Self::default()
     }
@@ -395,7 +483,7 @@ impl Notes {
             Note::Paused(pauses) => self.paused.extend(pauses.iter().copied().filter(|(at, _)| live.contains(*at))),
             Note::MovedBack(offsets) => {
                 for offset in offsets.iter().filter(|offset| live.contains(**offset)) {
-                    self.moves += 1;
+                    self.moves = self.moves.saturating_add(1);
                     self.moved_back.insert(*offset, (next, self.moves));
                 }
             }
@@ -409,6 +497,11 @@ impl Notes {
             Note::Annotated(offset, annotations) => {
                 self.annotated.extend(live.contains(*offset).then(|| (*offset, annotations.clone())));
             }
+            Note::Copied(states) => {
+                let states = states.iter().filter(|(offset, _)| live.contains(*offset));
+                states.for_each(|(offset, state)| self.replace(*offset, state));
+            }
+            Note::Exemption(exemption) => self.queue.exemption = Some(*exemption),
             Note::Usage(usage) => self.queue.usage = *usage,
             Note::Counters(counters) => self.queue.counters = Some(**counters),
             Note::Purges(purges) => self.queue.purges.clone_from(purges),
@@ -434,6 +527,11 @@ impl Notes {
         if !self.queue.aborted.is_empty() {
             self.queue.aborted.retain(|(_, marker), _| !offsets.contains(&marker.0));
         }
+        self.forget(offsets);
+    }
+
+    /// Ends the notes that make up the states of these messages.
+    fn forget(&mut self, offsets: Range<u64>) {
         if !self.annotated.is_empty() {
             self.annotated.extract_if(offsets.clone(), |_, _| true).for_each(drop);
         }
@@ -511,7 +609,7 @@ mod tests {
         RangeSet::from_iter([range])
     }
 
-    fn examples() -> [Note; 16] {
+    fn examples() -> [Note; 18] {
         let from = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
         let mut producers = Producers::default();
         let producer = warren_message::Producer { name: "p".into(), epoch: 1, sequence: 7, allows_gaps: true };
@@ -528,6 +626,11 @@ mod tests {
             },
             Note::Aborted { producer: 4, first: Offset(5), marker: Offset(12) },
             Note::MaxTimestamp(77),
+            Note::Copied(vec![
+                (7, MessageState::default()),
+                (20, MessageState { leaving: Some(1), ..Default::default() }),
+            ]),
+            Note::Exemption(Exemption { below: Offset(9), max_length: Some(4), max_bytes: None }),
             Note::Annotated(9, vec![("name".into(), "value".into())]),
             Note::Annotated(20, vec![("name".into(), "value".into())]),
             Note::Position { name: "d".into(), position: None },
@@ -549,12 +652,12 @@ mod tests {
     #[test]
     fn notes_apply_only_to_live_messages_and_end_with_them() {
         let mut notes = applied();
-        assert_eq!(notes.paused().collect::<Vec<_>>(), [(1, 500), (2, 900)]);
+        assert_eq!(notes.paused(0..99).collect::<Vec<_>>(), [(1, 500), (2, 900)]);
         assert_eq!(notes.moved_back(), [(4, 10), (3, 10)]);
         assert_eq!(notes.leaving().collect::<Vec<_>>(), [(2, &set(8..10))]);
         assert_eq!([9, 20].map(|offset| notes.annotations(offset).is_some()), [true, false]);
         notes.returned(2..4);
-        assert_eq!((notes.paused().count(), notes.moved_back()), (1, vec![(4, 10)]));
+        assert_eq!((notes.paused(0..99).count(), notes.moved_back()), (1, vec![(4, 10)]));
         notes.settled(0..10);
         assert_eq!((notes.usage(), notes.positions().iter().len()), (USED, 1));
         assert_eq!(notes, applied().without_messages());

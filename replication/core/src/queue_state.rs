@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::keys::Keys;
 use crate::mutation::{self, Mutation};
-use crate::notes::Notes;
+use crate::notes::{Note, Notes};
 use crate::ranges::{self, RangeSet};
 use crate::record::{Entry, Record};
 use crate::reserved::Reserved;
@@ -228,7 +228,7 @@ impl QueueState {
                         });
                     }
                 }
-                Record::Note(note) => self.notes.get_or_insert_default().apply(note, &self.live, self.next_offset.0),
+                Record::Note(note) => self.note(note),
                 Record::Watermark(offset) => self.watermark = self.watermark.max(*offset),
                 Record::EndSession(session) => self.sessions.end(session),
                 Record::EndOrigin(queue) => self.sessions.end_origin(queue),
@@ -244,6 +244,18 @@ impl QueueState {
         if let Some(told) = told {
             told.watermark = self.watermark;
         }
+    }
+
+    fn note(&mut self, note: &Note) {
+        if let Note::Copied(states) = note {
+            for (offset, state) in states.iter().filter(|(offset, _)| self.live.contains(*offset)) {
+                match state.count {
+                    0 => self.counts.remove(offset),
+                    count => self.counts.insert(*offset, count),
+                };
+            }
+        }
+        self.notes.get_or_insert_default().apply(note, &self.live, self.next_offset.0);
     }
 
     /// Settles the live messages in the inclusive range permanently.

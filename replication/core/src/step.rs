@@ -124,6 +124,13 @@ pub enum Proposal {
     SkipTo(Offset),
     /// Records a decision for the next leader.
     Note(Note),
+    /// Sets the expiry times of deduplication keys that were copied from another queue.
+    Keys {
+        /// Each key, and until when it holds (milliseconds since 1970).
+        keys: Vec<(Key, u64)>,
+        /// The maximum number of keys that the queue remembers.
+        most: u32,
+    },
     /// Writes an entry even if nothing else is proposed. It carries the counters, and its commit shows that
     /// this process still leads.
     Flush,
@@ -169,6 +176,9 @@ pub struct Terms {
     pub misrouted: BTreeSet<usize>,
     /// The positions of the messages that are confirmed without being stored, because the queue's selector rejects them.
     pub unwanted: BTreeSet<usize>,
+    /// Whether the messages are copied from another stream. They keep their offsets and times, unless the log already has
+    /// later ones. No other terms apply than `keys`, `most_keys`, `senders` and `unwanted`.
+    pub copies_stream: bool,
 }
 
 /// An output of a replica.

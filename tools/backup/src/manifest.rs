@@ -87,6 +87,9 @@ pub struct SavedQueue {
     /// A stream's producers and stored offsets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<SavedFile>,
+    /// The states of its messages, such as delivery counts, and its deduplication keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_state: Option<SavedFile>,
 }
 
 impl SavedQueue {

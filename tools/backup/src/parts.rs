@@ -42,7 +42,7 @@ impl Part {
     }
 }
 
-/// The file with the state of this stream; `None` if there are no records.
+/// The file with a state of this queue; `None` if there are no records.
 pub(super) fn state_file(queue: u64, records: &[u8]) -> Option<SavedFile> {
     let sha256 = (!records.is_empty()).then(|| sha256(records))?;
     let name = format!("{}/{queue}/{}.state", super::storage::QUEUES, &sha256[..16]);

@@ -56,11 +56,13 @@ pub struct QueueOutcome {
     pub error: Option<String>,
 }
 
-/// Why a stream's producers and stored offsets were not restored.
+/// Why the state of a queue was not restored.
 #[derive(Debug, thiserror::Error)]
 enum StateError {
     #[error("its producers and stored offsets are lost: {0} is damaged or missing")]
     Damaged(String),
+    #[error("its delivery counts, retry delays and deduplication keys are lost: {0} is damaged or missing")]
+    SavedDamaged(String),
     #[error(transparent)]
     Request(#[from] ClientError),
 }
@@ -112,11 +114,32 @@ impl Restore<'_> {
     /// Restores the messages of these queues, `jobs` queues at a time.
     #[must_use]
     pub fn run(&self, queues: &[SavedQueue], jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<QueueOutcome> {
-        let (left, done) = (Mutex::new(by_queue(queues)), Mutex::new(Vec::with_capacity(queues.len())));
+        // A pending dead letter must find its target as it was, with the messages that it had to wait for.
+        let (later, first): (Vec<_>, Vec<_>) =
+            by_queue(queues).partition(|partitions| partitions.iter().any(|queue| self.has_pending_transfers(queue)));
+        let mut done = self.run_all(first, jobs, progress);
+        done.extend(self.run_all(later, jobs, progress));
+        done.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+        done
+    }
+
+    fn has_pending_transfers(&self, queue: &SavedQueue) -> bool {
+        let record = queue.saved_state.as_ref().and_then(|file| decode(self.intact(file)?.into()).ok());
+        matches!(record, Some(Record::SavedState(saved)) if saved.messages.values().any(|state| state.leaving.is_some()))
+    }
+
+    /// The contents of a file, unless it is damaged or missing.
+    fn intact(&self, file: &SavedFile) -> Option<Vec<u8>> {
+        self.source.read(&file.name).ok().filter(|records| sha256(records) == file.sha256)
+    }
+
+    fn run_all(&self, queues: Vec<&[SavedQueue]>, jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<QueueOutcome> {
+        let threads = jobs.max(1).min(queues.len());
+        let (left, done) = (Mutex::new(queues.into_iter()), Mutex::new(Vec::new()));
         // If a thread panics, the others continue and the scope propagates the panic.
         let next = || left.lock().ok()?.next();
         std::thread::scope(|scope| {
-            for _ in 0..jobs.clamp(1, queues.len().max(1)) {
+            for _ in 0..threads {
                 scope.spawn(|| {
                     while let Some(partitions) = next() {
                         // In order, because a group's earlier messages can be in a lower partition.
@@ -129,9 +152,7 @@ impl Restore<'_> {
                 });
             }
         });
-        let mut done = done.into_inner().unwrap_or_default();
-        done.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        done
+        done.into_inner().unwrap_or_default()
     }
 
     fn queue(&self, queue: &SavedQueue, progress: &impl Fn(u64)) -> QueueOutcome {
@@ -153,16 +174,23 @@ impl Restore<'_> {
             sent: 0,
             missing: RangeSet::new(),
         };
-        while outcome.error.is_none() && bytes.begin() {
+        // Without their states, the messages are still better than none.
+        let saved_state = queue.saved_state.as_ref().map_or(Ok(Vec::new()), |file| {
+            self.intact(file).ok_or_else(|| StateError::SavedDamaged(file.name.clone()))
+        });
+        // Every request begins with the state. A queue without messages may still have deduplication keys.
+        let prefix = saved_state.as_deref().unwrap_or_default();
+        let mut is_due = !prefix.is_empty();
+        while outcome.error.is_none() && (bytes.begin() | std::mem::take(&mut is_due)) {
             match self.client {
                 None => _ = io::copy(&mut bytes, &mut io::sink()),
-                Some(client) => match self.send(client, queue, &mut bytes) {
+                Some(client) => match self.send(client, queue, Read::chain(prefix, &mut bytes)) {
                     Ok(Restored { restored, known, refused }) => {
                         outcome.restored += restored;
                         outcome.known += known;
                         progress(restored + known);
                         outcome.error = refused.map(|number| {
-                            format!("the queue rejected messages from offset {number} on: it is full or not responding")
+                            format!("the queue rejected messages from offset {number} on: it is not responding or cannot store them")
                         });
                     }
                     Err(ClientError::Refused { status: 404, .. }) => {
@@ -175,6 +203,7 @@ impl Restore<'_> {
         if let Some(file) = queue.state.as_ref().filter(|_| outcome.error.is_none()) {
             outcome.error = self.state(queue, file).err().map(|error| error.to_string());
         }
+        outcome.error = outcome.error.or(saved_state.err().map(|error| error.to_string()));
         outcome.missing.extend(bytes.missing.iter().map(|range| (range.start, range.end - 1)));
         outcome.missing.sort_unstable();
         outcome
@@ -182,8 +211,7 @@ impl Restore<'_> {
 
     /// Restores a stream's producers and stored offsets.
     fn state(&self, queue: &SavedQueue, file: &SavedFile) -> Result<(), StateError> {
-        let records = self.source.read(&file.name).ok().filter(|records| sha256(records) == file.sha256);
-        let records = records.ok_or_else(|| StateError::Damaged(file.name.clone()))?;
+        let records = self.intact(file).ok_or_else(|| StateError::Damaged(file.name.clone()))?;
         Ok(self.client.map_or(Ok(()), |client| self.send(client, queue, &records[..]).map(drop))?)
     }
 
@@ -265,7 +293,7 @@ mod tests {
     use warren_replication::types::Offset;
 
     use super::super::manifest::Scope;
-    use super::super::parts::Part;
+    use super::super::parts::{Part, state_file};
     use super::super::storage::Target;
     use super::*;
 
@@ -298,6 +326,7 @@ mod tests {
             missing: vec![(35, 36)],
             files,
             state: None,
+            saved_state: None,
         };
         let source = Source::open(directory.path()).unwrap();
         let restore = Restore { source: &source, client: None, number: 1 };
@@ -312,5 +341,9 @@ mod tests {
         let result = check();
         assert_eq!(result.missing, [(12, 12), (20, 21), (35, 36)]);
         assert_eq!(result.problem().unwrap(), "5 messages (12, 20–21, 35–36) damaged or missing");
+
+        let queue = SavedQueue { saved_state: state_file(1, b"never written"), files: Vec::new(), ..queue };
+        let error = restore.run(&[queue], 1, &|_| {}).remove(0).error.unwrap();
+        assert!(error.starts_with("its delivery counts, retry delays and deduplication keys are lost"), "{error}");
     }
 }

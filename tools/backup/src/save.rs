@@ -109,16 +109,26 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
                 messages += saved.message.span();
                 progress(messages);
             }
-            Record::Note(Note::Read { next, missing, state: records }) => {
+            Record::Note(Note::Read { next, missing, state, saved_state }) => {
                 let OpenQueue { part, mut files } = open.remove(&current).unwrap_or_default();
                 files.extend(store(&mut target, current, part)?);
-                let state = state_file(current, &records);
-                state.iter().try_for_each(|file| target.put(&file.name, &records))?;
+                let state = store_state(&mut target, current, &state)?;
+                let saved_state = store_state(&mut target, current, &saved_state)?;
                 if let Some(PlannedQueue { id, vhost, name, .. }) = planned.get(&current) {
                     let (vhost, name) = (vhost.clone(), name.clone());
                     ended.insert(
                         *id,
-                        Ok(SavedQueue { vhost, name, id: *id, time: plan.time, next, missing, files, state }),
+                        Ok(SavedQueue {
+                            vhost,
+                            name,
+                            id: *id,
+                            time: plan.time,
+                            next,
+                            missing,
+                            files,
+                            state,
+                            saved_state,
+                        }),
                     );
                 }
             }
@@ -128,7 +138,7 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
             }
             Record::Note(Note::Over) => break,
             Record::Note(Note::Broken(why)) => return Err(broken(&why)),
-            Record::State(_) | Record::Note(Note::Plan(_) | Note::Begun) => {}
+            Record::State(_) | Record::SavedState(_) | Record::Note(Note::Plan(_) | Note::Begun) => {}
         }
     }
 
@@ -174,6 +184,12 @@ fn store(target: &mut Target, queue: u64, part: Part) -> Result<Option<SavedFile
     if let Some(file) = &file {
         target.put(&file.name, &part.bytes)?;
     }
+    Ok(file)
+}
+
+fn store_state(target: &mut Target, queue: u64, records: &[u8]) -> Result<Option<SavedFile>, BackupError> {
+    let file = state_file(queue, records);
+    file.iter().try_for_each(|file| target.put(&file.name, records))?;
     Ok(file)
 }
 

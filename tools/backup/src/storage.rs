@@ -133,7 +133,8 @@ impl Target {
             return fs::rename(self.unfinished(), &self.path).map_err(failed);
         }
         sync(&self.path).map_err(failed)?;
-        let named = manifest.queues.iter().flat_map(|queue| queue.files.iter().chain(&queue.state));
+        let named =
+            manifest.queues.iter().flat_map(|queue| queue.files.iter().chain(&queue.state).chain(&queue.saved_state));
         let named = named.map(|file| self.path.join(&file.name));
         sweep(&self.path.join(QUEUES), &named.collect()).map_err(failed)
     }
@@ -286,6 +287,7 @@ mod tests {
             missing: Vec::new(),
             files: files.clone(),
             state: None,
+            saved_state: None,
         };
         let manifest = Manifest { format: FORMAT, number: 7, queues: vec![queue], ..Manifest::default() };
         target.finish(&manifest, &serde_json::json!({"queues": []})).unwrap();

@@ -10,6 +10,7 @@ use warren_convert::Original;
 use warren_convert::amqp091;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};
+use warren_replication::keys::Key;
 use warren_replication::message::SettleReason;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
@@ -134,11 +135,19 @@ impl LocalChannel {
 
     /// Restores the producers and positions of a stream whose messages are restored. Returns whether they are committed.
     pub async fn restore_state(&mut self, stream: QueueId, state: &StreamState) -> bool {
-        let (request, mut encoded) = (REQUESTS | next(), bytes::BytesMut::new());
+        let mut encoded = bytes::BytesMut::new();
         state.encode(&mut encoded);
-        let (Session { connection, channel, .. }, named) =
-            (self.session, NamedRequest::Restore(encoded.freeze()).into());
-        let answer = self.ask(stream, request, Local::Named { connection, channel, request, named }).await;
+        self.store(stream, NamedRequest::Restore(encoded.freeze())).await
+    }
+
+    /// Restores deduplication keys of a queue or partition, each with its expiry. Returns whether they are committed.
+    pub async fn restore_keys(&mut self, queue: QueueId, keys: Vec<(Key, u64)>) -> bool {
+        self.store(queue, NamedRequest::RestoreKeys(keys)).await
+    }
+
+    async fn store(&mut self, queue: QueueId, named: NamedRequest) -> bool {
+        let (request, Session { connection, channel, .. }) = (REQUESTS | next(), self.session);
+        let answer = self.ask(queue, request, Local::Named { connection, channel, request, named: named.into() }).await;
         matches!(answer, Ok(ToChannel::Named { answer: NamedAnswer::Stored, .. }))
     }
 

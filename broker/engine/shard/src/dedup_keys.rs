@@ -19,10 +19,15 @@ pub(crate) fn terms(rules: &Rules, bare: &BareFormat, messages: &[(u64, Message)
         .iter()
         .map(|(_, message)| keys(rules, &message.exchange, &bare.envelope_of(message).annotations))
         .collect();
+    terms.most_keys = most(rules);
+}
+
+/// The maximum number of keys that a queue remembers.
+pub(crate) fn most(rules: &Rules) -> u32 {
     let exchanges = rules.once.iter().map(|once| (&once.by, once.known.values));
     let exchanges: std::collections::BTreeMap<_, _> = exchanges.collect();
     let own = rules.deduplicate.map(|known| known.values);
-    terms.most_keys = exchanges.into_values().chain(own).fold(0, u32::saturating_add);
+    exchanges.into_values().chain(own).fold(0, u32::saturating_add)
 }
 
 /// The message's key for the queue itself, if the queue deduplicates.

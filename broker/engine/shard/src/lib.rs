@@ -15,6 +15,7 @@ mod client;
 mod cluster_view;
 mod dedup_keys;
 mod drains;
+mod exemption;
 mod handover;
 mod leader;
 mod local_queue;

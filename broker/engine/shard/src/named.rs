@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::Producer;
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{Expected, NamedAnswer, NamedRequest, ProducerInfo, ToEntry, TransactionId};
+use warren_replication::keys::Key;
 use warren_replication::message::SettleReason;
 use warren_replication::notes::{Note, Notes};
 use warren_replication::positions::StoredPosition;
@@ -20,6 +21,7 @@ use warren_replication::step::Proposal;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Index, NodeId, Offset, Process};
 
+use crate::dedup_keys;
 use crate::leader::Log;
 use crate::outbox::Outboxes;
 use crate::stream::bounds;
@@ -72,6 +74,7 @@ impl NamedRequests {
             NamedRequest::Begin(_) | NamedRequest::Truncate(_) | NamedRequest::Restore(_) => {
                 rules.format_3 && !rules.standby && is_stream
             }
+            NamedRequest::RestoreKeys(_) => rules.format_4 && !rules.standby,
             _ => true,
         };
         if !is_supported {
@@ -88,6 +91,7 @@ impl NamedRequests {
             NamedRequest::Begin(transaction) => decided(NamedAnswer::Verdict(Verdict::New), begin(transaction, log)),
             NamedRequest::Truncate(before) => (truncate(before, log.queue_state()), Outcome::Query(request)),
             NamedRequest::Restore(state) => (Proposal::Flush, Outcome::Decided(restore(&state, log))),
+            NamedRequest::RestoreKeys(keys) => (restore_keys(keys, rules, log), Outcome::Decided(NamedAnswer::Stored)),
             query => (Proposal::Flush, Outcome::Query(query)),
         };
         let metadata = match &proposal {
@@ -167,6 +171,12 @@ fn restore(state: &[u8], log: &mut Log<'_>) -> NamedAnswer {
     NamedAnswer::Stored
 }
 
+/// Adds the keys of a backup. The queue may be in use, so no key expires earlier than before.
+fn restore_keys(mut keys: Vec<(Key, u64)>, rules: &Rules, log: &Log<'_>) -> Proposal {
+    keys.retain(|(key, until)| *until > log.queue_state().keys().until(*key).max(log.clock.wall));
+    if keys.is_empty() { Proposal::Flush } else { Proposal::Keys { keys, most: dedup_keys::most(rules) } }
+}
+
 fn truncate(before: Offset, state: &QueueState) -> Proposal {
     let removed = bounds(state).first.0..before.0;
     if removed.is_empty() || before > state.next_offset() {
@@ -201,8 +211,9 @@ fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
             NamedAnswer::Verdict(producers.judge(&producer, span.max(1).into(), part))
         }
         NamedRequest::Bounds | NamedRequest::Truncate(_) => NamedAnswer::Bounds(bounds(state)),
-        NamedRequest::StorePosition { .. } | NamedRequest::Begin(_) | NamedRequest::Restore(_) => {
-            NamedAnswer::Unsupported
-        }
+        NamedRequest::StorePosition { .. }
+        | NamedRequest::Begin(_)
+        | NamedRequest::Restore(_)
+        | NamedRequest::RestoreKeys(_) => NamedAnswer::Unsupported,
     }
 }

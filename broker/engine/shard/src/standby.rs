@@ -2,14 +2,16 @@
 //! same offsets. So two sets of offsets say all that the copy lacks, and the active site keeps nothing
 //! for its standby.
 
-use warren_message::{BareFormat, Message, Origin, RemoteQueue, Sender};
-use warren_queue::Rules;
+use warren_message::{BareFormat, History, Message, Origin, RemoteQueue, Sender};
+use warren_queue::{Kind, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
+use warren_replication::queue_state::QueueState;
 use warren_replication::replica::{Replica, StoredLog};
+use warren_replication::saved_state::SavedState;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Index, Offset, Process, Session, SessionKind};
+use warren_replication::types::{Index, Offset, Position, Process, QueueId, Session, SessionKind};
 
 use crate::dedup_keys;
 use crate::leader::Log;
@@ -17,6 +19,8 @@ use crate::leader::Log;
 /// What is committed of a queue, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
+    /// The last committed entry.
+    pub version: Position,
     /// The offset of the next message.
     pub next: u64,
     /// The offsets of the messages that are not settled.
@@ -36,6 +40,7 @@ impl Contents {
     pub(crate) fn of(replica: &Replica, from: u64) -> Option<Self> {
         let state = replica.queue_state();
         (state.applied().epoch == replica.last().epoch).then(|| Self {
+            version: state.applied(),
             next: state.next_offset().0,
             live: state.live().clone(),
             entry: replica.locate(Offset(state.live().first_from(from).unwrap_or(from))),
@@ -46,48 +51,92 @@ impl Contents {
     }
 }
 
+/// Selects the parts of a [`Snapshot`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Query {
+    /// The queue.
+    pub queue: QueueId,
+    /// The offset from which its messages are wanted.
+    pub from: u64,
+    /// Whether it is a stream whose [`StreamState`] is wanted.
+    pub wants_stream_state: bool,
+    /// If set, the [`SavedState`] is wanted unless it has this version.
+    pub saved_version: Option<Position>,
+}
+
+/// A queue at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// Its messages.
+    pub contents: Contents,
+    /// A stream's producers and positions, if they were wanted.
+    pub state: Option<StreamState>,
+    /// The states of its messages and its deduplication keys, if they were wanted.
+    pub saved: Option<SavedState>,
+}
+
+impl Snapshot {
+    /// Adds the wanted parts of the queue's committed state to its contents.
+    #[must_use]
+    pub fn of(contents: Contents, state: &QueueState, query: Query) -> Self {
+        let saved = query.saved_version.filter(|known| *known != contents.version).map(|_| SavedState::of(state));
+        Self { contents, state: query.wants_stream_state.then(|| StreamState::of(state)), saved }
+    }
+}
+
 /// What has happened to a queue of the active site. Applying it twice, or late, does no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     /// The queue there.
     pub source: RemoteQueue,
-    /// Its first live messages from where the committed copy ended, by ascending offset.
-    pub messages: Vec<(Offset, Message)>,
+    /// Its first live messages from where the committed copy ended, by ascending offset. Each has the time at which
+    /// it was stored there, unless it is to count as stored now. Only messages with a time may be placeholders.
+    pub messages: Vec<(Offset, Option<u64>, Message)>,
     /// Messages of the copy that are settled there.
     pub settled: RangeSet,
     /// A stream's state, if it differs from the copy's and `messages` are all that the copy lacks up to that moment.
     pub state: Option<StreamState>,
+    /// The states of the messages and the deduplication keys, if `messages` are all that the copy lacks up to that moment.
+    pub saved: Option<SavedState>,
 }
 
 impl Update {
     /// Proposes what the copy lacks of it.
     pub(crate) fn propose(self, me: Process, rules: &Rules, bare: &BareFormat, log: &mut Log<'_>) {
-        let Self { source, messages, settled, state } = self;
+        let Self { source, messages, settled, state, saved } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
         let session = Session { kind: SessionKind::Restore, ..Session::new(me, 0, 0, 0) };
         let end = log.replica.next_offset();
-        // Sequences count from 1.
-        let new = messages.into_iter().filter(|(offset, _)| *offset >= end);
         let sealed = |message: Message| match message.envelope.is_missing() {
             true => Message { envelope: bare.envelope_of(&message).encode(), ..message },
             false => message,
         };
-        let new: Vec<(u64, Message)> = new.map(|(offset, message)| (offset.0 + 1, sealed(message))).collect();
-        for run in new.chunk_by(|(before, message), (after, _)| before + message.span() == *after) {
-            let floor = run[0].0;
-            let mut terms = Box::<Terms>::default();
+        let new = &messages[messages.partition_point(|(offset, ..)| *offset < end)..];
+        for run in new.chunk_by(|(before, _, message), (after, ..)| before.0 + message.span() == after.0) {
+            // Sequences count from 1.
+            let (first, floor) = (run[0].0, run[0].0.0 + 1);
+            let messages: Vec<_> =
+                run.iter().map(|(offset, _, message)| (offset.0 + 1, sealed(message.clone()))).collect();
+            let mut terms = Terms { copies_stream: matches!(rules.kind, Kind::Stream { .. }), ..Terms::default() };
             if dedup_keys::asks(rules) {
-                dedup_keys::terms(rules, bare, run, &mut terms);
+                dedup_keys::terms(rules, bare, &messages, &mut terms);
             }
-            // By these, a site that comes back after a takeover hands over only what the copy never had.
-            let sender = |sequence| Sender { origin: Some(Origin { queue: source, sequence, floor }), producer: None };
-            terms.senders = run.iter().map(|(sequence, _)| sender(*sequence)).collect();
-            log.propose(Proposal::SkipTo(Offset(floor - 1)));
-            // Consumers of the active site may have had them.
-            log.propose(Proposal::Watermark(Offset(
-                floor - 1 + run.iter().map(|(_, message)| message.span()).sum::<u64>(),
-            )));
-            log.propose(Proposal::Publish { session, floor, prev: 0, messages: run.to_vec(), terms: Some(terms) });
+            // By the origins, a site that comes back after a takeover hands over only what the copy never had.
+            let sender = |&(offset, time, _): &(Offset, Option<u64>, Message)| Sender {
+                origin: Some(Origin { queue: source, sequence: offset.0 + 1, floor }),
+                producer: None,
+                history: time.map(|time| Box::new(History { time, ..History::default() })),
+            };
+            terms.senders = run.iter().map(sender).collect();
+            log.propose(Proposal::SkipTo(first));
+            // Consumers of the active site may have had them. In a stream, the watermark marks the end of the copy.
+            log.propose(Proposal::Watermark(Offset(first.0 + run.iter().map(|(.., it)| it.span()).sum::<u64>())));
+            log.propose(Proposal::Publish { session, floor, prev: 0, messages, terms: Some(Box::new(terms)) });
+        }
+        if let Some(saved) = saved.filter(|_| rules.format_4) {
+            for proposal in saved.replace(log.queue_state(), dedup_keys::most(rules)) {
+                log.propose(proposal);
+            }
         }
         let state = state.filter(|_| rules.format_3);
         for proposal in state.map(|state| state.replace(log.replica)).unwrap_or_default() {

@@ -276,7 +276,9 @@ impl From<BackupError> for ApiError {
         let reason = error.to_string();
         match error {
             E::UnknownVhost(_) | E::UnknownQueue { .. } => Self::missing(reason),
-            E::Corrupt(_) | E::NotAMessage | E::StateRefused | E::Truncated => Self::bad_request(reason),
+            E::Corrupt(_) | E::NotAMessage | E::StateRefused | E::NotUpgraded | E::KeysRefused | E::Truncated => {
+                Self::bad_request(reason)
+            }
             E::NoMajority
             | E::Node(..)
             | E::TooSlow

@@ -86,7 +86,7 @@ impl Staging {
         };
         let non_empty = |bytes: &Bytes| (!bytes.is_empty()).then(|| bytes.clone());
         let producer = non_empty(&self.reference).map(|name| Producer { name, epoch: 0, sequence, allows_gaps: true });
-        let sender = Sender { producer, origin: None };
+        let sender = Sender { producer, ..Sender::default() };
         let annotations = Annotations { filter_value: non_empty(&self.filter_value), sender, ..Annotations::default() };
         let envelope = Envelope { format, batch, annotations, ..Envelope::default() }.encode_into(&mut self.envelopes);
         self.messages.push(Message { routing_key: self.stream.clone(), envelope, body, ..Message::default() });

@@ -52,6 +52,12 @@ pub enum BackupError {
     /// A stream's producers and positions were not stored.
     #[error("cannot restore producers and stored offsets: the queue must be a stream, and all nodes must be upgraded")]
     StateRefused,
+    /// The backup has a state that some nodes cannot store.
+    #[error("cannot restore delivery counts, retry delays and deduplication keys: all nodes must be upgraded")]
+    NotUpgraded,
+    /// A queue's deduplication keys were not stored.
+    #[error("cannot restore deduplication keys: the queue was deleted, or this site is a standby")]
+    KeysRefused,
     /// The input of a restore ends inside a record.
     #[error("the last message is not complete")]
     Truncated,

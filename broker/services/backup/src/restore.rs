@@ -1,5 +1,6 @@
 //! Restores messages to a queue. They bypass routing, and keep their order, exchange and routing key. Each
-//! message carries its position in the saved queue, so repeating an interrupted restore creates no duplicates.
+//! message carries its position in the saved queue, so repeating an interrupted restore creates no duplicates. It also
+//! carries its history, so the message and its state are stored together, in whichever partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::{alarm, events};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Command, State};
-use warren_convert::amqp091::{delay, mark, origin};
+use warren_convert::amqp091::{BARE, delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
-use warren_message::{Message, Origin, RemoteQueue};
+use warren_message::{History, Message, Origin, RemoteQueue};
 use warren_replication::ranges::RangeSet;
+use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{NodeId, Offset, QueueId};
 
@@ -25,6 +27,10 @@ use crate::{Backups, Peers};
 /// The limits of a batch. The next batch is published when the previous one is confirmed.
 const BATCH: usize = 1_000;
 const BATCH_BYTES: usize = 4 << 20;
+/// The memory that a leader needs for each offset of a placeholder, in bytes.
+const PLACEHOLDER_BYTES: usize = 4;
+/// The most deduplication keys in one request to a leader.
+const KEYS: usize = 8_192;
 
 /// The queue that is filled.
 #[derive(Clone, Copy)]
@@ -33,6 +39,11 @@ struct Target {
     is_stream: bool,
     /// Whether it is the delay queue of a delayed-message exchange.
     is_room: bool,
+    /// Whether messages carry their history. MQTT's sessions expire by the times of their records, and must not do so
+    /// before their clients had time to reconnect.
+    has_history: bool,
+    /// The partition that gets the deduplication keys. It has the saved partition's number, if that exists.
+    keys: QueueId,
 }
 
 /// Finds a queue. Hidden queues have the names that `warren queues` shows.
@@ -72,7 +83,10 @@ impl RestoreRequest {
         let found = find_queue(catalog, vhost, name).and_then(|id| Some((id, catalog.queue(id)?)));
         let (queue, found) =
             found.ok_or_else(|| BackupError::UnknownQueue { vhost: vhost.clone(), name: name.clone() })?;
-        Ok(Target { queue, is_stream: found.is_stream(), is_room: found.is_delay_queue() })
+        let has_history = catalog.reads_format_4() && !found.is_mqtt_state_stream();
+        let keys = Some(queue.with_partition(self.queue.partition())).filter(|id| catalog.queue(*id).is_some());
+        let keys = keys.unwrap_or(queue);
+        Ok(Target { queue, is_stream: found.is_stream(), is_room: found.is_delay_queue(), has_history, keys })
     }
 }
 
@@ -131,6 +145,7 @@ impl Backups {
             target,
             source: request.source(),
             known,
+            saved: SavedState::default(),
             buffer: BytesMut::new(),
             batch: Vec::new(),
             bytes: 0,
@@ -147,6 +162,8 @@ pub struct Restore {
     source: RemoteQueue,
     /// The positions whose messages were restored before.
     known: RangeSet,
+    /// The part of the queue's state that is still to be restored.
+    saved: SavedState,
     /// The beginning of an incomplete record.
     buffer: BytesMut,
     batch: Vec<(Offset, Message)>,
@@ -166,6 +183,7 @@ impl Restore {
             match decode(record)? {
                 Record::Message(saved) => self.add(saved).await?,
                 Record::State(state) => self.add_state(&state).await?,
+                Record::SavedState(saved) => self.adopt(saved)?,
                 Record::Queue(_) | Record::Note(_) => return Err(BackupError::NotAMessage),
             }
             if self.result.refused.is_some() {
@@ -176,13 +194,36 @@ impl Restore {
         Ok(true)
     }
 
-    /// Publishes the remaining messages, and returns the result.
+    /// Publishes the remaining messages, restores the deduplication keys, and returns the result.
     ///
     /// # Errors
-    /// The input ends inside a record, or an alarm blocks publishers.
+    /// The input ends inside a record, an alarm blocks publishers, or the keys are not stored.
     pub async fn finish(mut self) -> Result<Restored, BackupError> {
         self.publish().await?;
-        if self.buffer.is_empty() { Ok(self.result) } else { Err(BackupError::Truncated) }
+        if !self.buffer.is_empty() {
+            return Err(BackupError::Truncated);
+        }
+        let keys: Vec<_> = self.saved.keys.iter().filter(|_| self.result.refused.is_none()).collect();
+        for keys in keys.chunks(KEYS) {
+            if !self.channel.restore_keys(self.target.keys, keys.to_vec()).await {
+                return Err(BackupError::KeysRefused);
+            }
+        }
+        Ok(self.result)
+    }
+
+    /// Takes the state that belongs to the following messages.
+    fn adopt(&mut self, mut saved: SavedState) -> Result<(), BackupError> {
+        if !self.broker.catalog().reads_format_4() {
+            return Err(BackupError::NotUpgraded);
+        }
+        if !(self.target.is_stream && self.target.has_history) {
+            saved.compacted = RangeSet::new();
+        }
+        // Positions count from 1.
+        self.known.iter().for_each(|known| saved.compacted.remove(known.start.saturating_sub(1)..known.end - 1));
+        self.saved = saved;
+        Ok(())
     }
 
     async fn add(&mut self, saved: Saved) -> Result<(), BackupError> {
@@ -191,16 +232,30 @@ impl Restore {
             self.result.known += saved.message.span();
             return Ok(());
         }
-        // Only messages without gaps between them keep their offsets.
+        let mut compacted = Vec::new();
+        self.saved.compacted.take(0..saved.offset.0, |range| compacted.push(range));
+        for (offset, message) in compacted.into_iter().flat_map(Message::placeholders) {
+            self.push(Saved { offset: Offset(offset), time: saved.time, message }).await?;
+            if self.result.refused.is_some() {
+                return Ok(());
+            }
+        }
+        self.push(saved).await
+    }
+
+    /// Adds a message or a placeholder to the batch.
+    async fn push(&mut self, saved: Saved) -> Result<(), BackupError> {
+        // At a leader of an earlier release, only messages without gaps between them keep their offsets.
         let follows =
             self.batch.last().is_none_or(|(last, message)| last.0.checked_add(message.span()) == Some(saved.offset.0));
         let is_full = self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES;
-        if is_full || self.target.is_stream && !follows {
+        if is_full || self.target.is_stream && !self.target.has_history && !follows {
             self.publish().await?;
         }
         let offset = saved.offset;
         let message = self.addressed(saved);
-        self.bytes += message.weight();
+        self.bytes +=
+            if message.is_placeholder() { message.span() as usize * PLACEHOLDER_BYTES } else { message.weight() };
         self.batch.push((offset, message));
         Ok(())
     }
@@ -218,11 +273,18 @@ impl Restore {
         }
     }
 
-    /// The message with its position and its remaining delay.
-    fn addressed(&self, Saved { offset, time, message }: Saved) -> Message {
-        let message = if self.target.is_room { delayed(message, time) } else { message };
-        if let Some(mut envelope) = message.envelope.decode() {
-            envelope.annotations.sender.origin = Some(Origin { queue: self.source, sequence: offset.0 + 1, floor: 1 });
+    /// The message with its position, its history and its remaining delay.
+    fn addressed(&mut self, Saved { offset, time, message }: Saved) -> Message {
+        let message = if self.target.is_room { delayed(message, time, self.target.has_history) } else { message };
+        if self.target.has_history || !message.envelope.is_missing() {
+            let mut envelope = BARE.envelope_of(&message);
+            let annotations = &mut envelope.annotations;
+            annotations.is_late = self.saved.is_late;
+            annotations.sender.origin = Some(Origin { queue: self.source, sequence: offset.0 + 1, floor: 1 });
+            if self.target.has_history {
+                let state = self.saved.messages.remove(&offset.0).unwrap_or_default();
+                annotations.sender.history = Some(Box::new(History { time, state }));
+            }
             return Message { envelope: envelope.encode(), ..message };
         }
         let with_position = origin::write(&self.source, &message.properties, offset.0, 0);
@@ -239,7 +301,7 @@ impl Restore {
         }
         alarm::check(&*self.broker)?;
         let queue = self.target.queue;
-        let spans: Vec<u64> = messages.iter().map(Message::span).collect();
+        let spans: Vec<u64> = messages.iter().map(|it| if it.is_placeholder() { 0 } else { it.span() }).collect();
         let messages = messages.into_iter().map(|message| (vec![queue], message)).collect();
         let outcomes = self.channel.publish_each(messages).await;
         let refused = outcomes.iter().position(|outcome| *outcome != Outcome::Kept);
@@ -251,8 +313,9 @@ impl Restore {
 }
 
 /// The message with a delay that ends at this time, or immediately if that is past.
-fn delayed(message: Message, due: u64) -> Message {
-    delay::set(message, due.saturating_sub(clock::wall()))
+fn delayed(message: Message, due: u64, keeps_header: bool) -> Message {
+    let remaining = due.saturating_sub(clock::wall());
+    if keeps_header { delay::set_remaining(message, remaining) } else { delay::set(message, remaining) }
 }
 
 #[cfg(test)]
@@ -269,10 +332,12 @@ mod tests {
         let now = clock::wall();
         let message = Message { properties, ..Message::default() };
         for (due, rest) in [(now + 60_000, 50_000..=60_000), (now - 1, 1..=1)] {
-            let parsed = Properties::parse(&delayed(message.clone(), due).properties).unwrap();
+            let parsed = Properties::parse(&delayed(message.clone(), due, false).properties).unwrap();
             let headers = parsed.headers().unwrap();
             assert!(rest.contains(&delay::read(&headers).unwrap()), "{headers:?}");
             assert_eq!((parsed.priority(), headers.get("k")), (Some(3), Some(Value::from("v"))));
+            let kept = delayed(message.clone(), due, true);
+            assert!(rest.contains(&delay::of(&kept)) && kept.properties == message.properties, "{kept:?}");
         }
     }
 }

@@ -85,7 +85,7 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
 /// The identity by which queues drop a will that the next sweeper publishes again.
 fn sender(follower: &Follower, will: &DueWill) -> Sender {
     let queue = RemoteQueue::session(WILLS | u128::from(follower.owner.lineage.0));
-    Sender { origin: Some(Origin { queue, sequence: will.epoch + 1, floor: 1 }), producer: None }
+    Sender { origin: Some(Origin { queue, sequence: will.epoch + 1, floor: 1 }), ..Sender::default() }
 }
 
 /// Checks the user's current permissions, and returns the encoded will with its expiry counting from now.

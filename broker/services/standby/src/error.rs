@@ -135,7 +135,7 @@ pub enum HandOverError {
     #[error(transparent)]
     Request(Box<StandbyError>),
     /// The target queue rejected messages.
-    #[error("the queue at the active site is full")]
+    #[error("the queue at the active site is full or not responding")]
     Full,
     /// A local record is corrupt.
     #[error(transparent)]

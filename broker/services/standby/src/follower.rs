@@ -1,30 +1,33 @@
 //! The standby's part: each node updates the copies that it leads.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use warren_broker::backup::{Record, decode, take};
 use warren_catalog::Queue;
 use warren_message::{Message, RemoteQueue};
-use warren_replication::stream_state::StreamState;
+use warren_replication::ranges::RangeSet;
 use warren_replication::types::{Offset, QueueId};
-use warren_shard::standby::{Contents, Update};
+use warren_shard::standby::{Contents, Query, Snapshot, Update};
 
 use crate::error::StandbyError;
 use crate::remote::paths;
 use crate::report::Comparison;
 use crate::site::Pair;
-use crate::snapshot::{self, Snapshot};
-use crate::source::{Copy, Digests, Original, PAGE, Request};
-use crate::{POLL_INTERVAL, leftovers};
+use crate::source::{Copy, Digests, KnownStates, Original, PAGE, Request};
+use crate::versions::Versions;
+use crate::{POLL_INTERVAL, leftovers, snapshot};
 
 /// How often a copy is asked whether it has committed an update.
 const COMMIT_POLL: Duration = Duration::from_millis(2);
+/// The most offsets for which one update has placeholders. The leader needs four bytes of memory for each.
+const MAX_PLACEHOLDERS: u64 = 4 << 20;
 
 /// Compares and updates all copies once. Returns the pause before the next round. `first` is the id of
 /// the queue that is served first; it moves on, so that a busy queue cannot starve the others.
-pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, StandbyError> {
+pub(crate) async fn round(pair: Pair<'_>, first: &mut u64, versions: &mut Versions) -> Result<Duration, StandbyError> {
     let Pair { service, site, .. } = pair;
     let (begun, me) = (Instant::now(), service.cluster.process());
     let (left, mut copies): (Vec<QueueId>, Vec<QueueId>) = {
@@ -33,10 +36,12 @@ pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, S
         led.map(|(id, _)| id).partition(|id| id.base().0 < site.first_copy)
     };
     leftovers::clear(pair, left).await?;
+    copies.sort_unstable();
+    versions.retain(&copies);
     let start = copies.partition_point(|id| id.0 < *first);
     copies.rotate_left(start);
     let behind = copies.iter().map(|queue| (*queue, None)).collect();
-    let mut round = Round { pair, behind, comparison: Comparison::default(), served: None, has_more: false };
+    let mut round = Round { pair, versions, behind, comparison: Comparison::default(), served: None, has_more: false };
     for page in copies.chunks(PAGE) {
         round.page(page).await?;
     }
@@ -50,6 +55,7 @@ pub(crate) async fn round(pair: Pair<'_>, first: &mut u64) -> Result<Duration, S
 
 struct Round<'a> {
     pair: Pair<'a>,
+    versions: &'a mut Versions,
     comparison: Comparison,
     /// The queues that lack messages or were not compared; see [`crate::stall::Behind`].
     behind: HashMap<QueueId, Option<u64>>,
@@ -65,9 +71,10 @@ impl Round<'_> {
         let asked: Vec<_> = {
             let catalog = service.cluster.catalog();
             let has_state = |id: QueueId| catalog.reads_format_3() && catalog.queue(id).is_some_and(Queue::is_stream);
-            queues.iter().map(|id| (*id, 0, has_state(*id))).collect()
+            let query = |&queue| Query { queue, from: 0, wants_stream_state: has_state(queue), saved_version: None };
+            queues.iter().map(query).collect()
         };
-        let found = std::iter::zip(queues, snapshot::take(&*service.replicas, &asked).await);
+        let found = std::iter::zip(queues, snapshot::take(&*service.replicas, asked).await);
         let (own, copies): (Vec<(QueueId, Snapshot)>, Vec<Copy>) = {
             let catalog = service.cluster.catalog();
             let described = found.filter_map(|(id, snapshot)| {
@@ -86,7 +93,10 @@ impl Round<'_> {
         }
         let states = own.iter().enumerate().filter_map(|(nth, (_, own))| Some((nth, own.state.as_ref()?)));
         let digests: Digests = states.map(|(nth, state)| (nth, snapshot::digest(state))).collect();
-        let originals: Vec<Option<Original>> = remote.ask(paths::CHANGES, &(&request, digests)).await?;
+        let (now, format_4) = (Instant::now(), service.cluster.catalog().reads_format_4());
+        let known = own.iter().map(|(queue, own)| self.versions.known(*queue, own.contents.version.epoch, now));
+        let known: KnownStates = known.enumerate().filter(|_| format_4).collect();
+        let originals: Vec<Option<Original>> = remote.ask(paths::CHANGES, &(&request, digests, known)).await?;
         let (mut updated, mut replaced) = (Vec::new(), Vec::new());
         for (((queue, Snapshot { contents, .. }), copy), original) in
             own.into_iter().zip(&request.copies).zip(originals)
@@ -115,7 +125,7 @@ impl Round<'_> {
         // A leader that has just been replaced may know less than the copy has.
         settled.remove(original.next..u64::MAX);
         let mut missing = 0u64;
-        for live in original.live {
+        for live in original.live.iter().cloned() {
             missing = missing.saturating_add(live.end.saturating_sub(live.start.max(own.next)));
             settled.remove(live);
         }
@@ -130,37 +140,97 @@ impl Round<'_> {
         if missing == 0 && settled.is_empty() && !original.is_changing {
             level.push(queue);
         }
-        let damaged = || StandbyError::Corrupt(copy.name.clone());
-        let (messages, state) = parse(original.messages).ok_or_else(damaged)?;
-        self.has_more |= missing > messages.iter().map(|(_, message)| message.span()).sum::<u64>();
-        if own.is_changing || messages.is_empty() && settled.is_empty() && state.is_none() {
+        let source = RemoteQueue::new(self.pair.other.site.number, copy.place().0, &copy.name, original.queue.0);
+        let mut update = Update { source, messages: Vec::new(), settled, state: None, saved: None };
+        parse(original.messages, &mut update).ok_or_else(|| StandbyError::Corrupt(copy.name.clone()))?;
+        {
+            let catalog = self.pair.service.cluster.catalog();
+            // MQTT's sessions expire by the times of their records, and must not do so before their clients can reconnect.
+            match catalog.queue(queue).filter(|known| catalog.reads_format_4() && !known.is_mqtt_state_stream()) {
+                Some(known) if known.is_stream() => add_placeholders(&mut update, own.next, original.live),
+                Some(_) => {}
+                None => update.messages.iter_mut().for_each(|(_, time, _)| *time = None),
+            }
+        }
+        let Update { messages, settled, state, saved, .. } = &update;
+        self.has_more |= missing > messages.iter().map(|(.., message)| message.span()).sum::<u64>();
+        if own.is_changing || messages.is_empty() && settled.is_empty() && state.is_none() && saved.is_none() {
             return Ok(false);
         }
         if !messages.is_empty() {
             self.served.get_or_insert(queue);
         }
-        let source = RemoteQueue::new(self.pair.other.site.number, copy.place().0, &copy.name, original.queue.0);
-        self.pair.service.replicas.follow(queue, Update { source, messages, settled, state });
+        if let Some(saved) = saved {
+            self.versions.received(queue, own.version.epoch, saved, Instant::now());
+        }
+        self.pair.service.replicas.follow(queue, update);
         Ok(true)
     }
 }
 
-/// Messages with their offsets, and a stream's state.
-type Changes = (Vec<(Offset, Message)>, Option<StreamState>);
-
-/// Reads records; `None` unless they are messages by ascending offset, and at most one state.
-fn parse(records: Bytes) -> Option<Changes> {
-    let (mut records, mut messages, mut state) = (BytesMut::from(records), Vec::new(), None);
+/// Adds records to an update; `None` unless they are messages by ascending offset, followed by at most one state of each kind.
+fn parse(records: Bytes, update: &mut Update) -> Option<()> {
+    let (mut records, Update { messages, state, saved, .. }) = (BytesMut::from(records), update);
     let mut possible = 0..u64::MAX / 2;
     while let Some(record) = take(&mut records).ok()? {
         match decode(record).ok()? {
-            Record::Message(saved) if state.is_none() && possible.contains(&saved.offset.0) => {
-                possible.start = saved.offsets().end;
-                messages.push((saved.offset, saved.message));
+            Record::Message(found) if state.is_none() && saved.is_none() && possible.contains(&found.offset.0) => {
+                possible.start = found.offsets().end;
+                messages.push((found.offset, Some(found.time), found.message));
             }
-            Record::State(found) if state.is_none() => state = Some(found),
+            Record::State(found) if state.is_none() => *state = Some(found),
+            Record::SavedState(found) if saved.is_none() => *saved = Some(found),
             _ => return None,
         }
     }
-    records.is_empty().then_some((messages, state))
+    records.is_empty().then_some(())
+}
+
+/// Adds placeholders for the `live` offsets from `next` on that have no message, because key compaction has removed it.
+/// If there are too many, the update ends early.
+fn add_placeholders(update: &mut Update, next: u64, live: Vec<Range<u64>>) {
+    let (mut unseen, mut room) = (RangeSet::from_iter(live), MAX_PLACEHOLDERS);
+    unseen.remove(0..next);
+    for (offset, time, message) in std::mem::take(&mut update.messages) {
+        let mut compacted = Vec::new();
+        unseen.take(0..offset.0, |range| compacted.push(range));
+        unseen.remove(offset.0..offset.0 + message.span());
+        for (first, placeholder) in compacted.into_iter().flat_map(Message::placeholders) {
+            let Some(rest) = room.checked_sub(placeholder.span()) else {
+                (update.state, update.saved) = (None, None);
+                return;
+            };
+            room = rest;
+            update.messages.push((Offset(first), time, placeholder));
+        }
+        update.messages.push((offset, time, message));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::saved_state::SavedState;
+
+    use super::*;
+
+    /// The first offset and the size of each placeholder, and whether the update keeps its state.
+    fn placeholders(offsets: &[u64], next: u64, live: &[(u64, u64)]) -> (Vec<(u64, u64)>, bool) {
+        let messages = offsets.iter().map(|offset| (Offset(*offset), Some(1), Message::default())).collect();
+        let (source, saved) = (RemoteQueue::new(1, "/", "q", 1), Some(SavedState::default()));
+        let mut update = Update { source, messages, settled: RangeSet::new(), state: None, saved };
+        add_placeholders(&mut update, next, live.iter().map(|(start, end)| *start..*end).collect());
+        let found = update.messages.iter().filter(|(.., message)| message.is_placeholder());
+        (found.map(|(offset, _, message)| (offset.0, message.span())).collect(), update.saved.is_some())
+    }
+
+    #[test]
+    fn only_live_offsets_that_the_copy_lacks_get_placeholders() {
+        assert_eq!(placeholders(&[5, 6, 22], 2, &[(0, 9), (20, 30)]), (vec![(2, 3), (7, 2), (20, 2)], true));
+    }
+
+    #[test]
+    fn a_long_compacted_range_takes_several_updates() {
+        let (found, has_state) = placeholders(&[1 << 40], 0, &[(0, (1 << 40) + 1)]);
+        assert_eq!((found.iter().map(|(_, span)| span).sum::<u64>(), has_state), (MAX_PLACEHOLDERS, false));
+    }
 }

@@ -1,14 +1,17 @@
 //! The queues that a site had before it began to follow. They are replaced by copies. After a forced
 //! takeover they may hold confirmed messages that never reached the other site, which gets these first.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use serde_json::{Value, json};
 use warren_broker::backup::{Note, Record, decode, take};
+use warren_catalog::version::FORMAT_4;
 use warren_catalog::{Command, PartitionCommand, Queue, State};
 use warren_definitions::arguments::to_json;
 use warren_http_client::encode;
 use warren_http_client::model::Restored;
-use warren_replication::types::QueueId;
+use warren_replication::saved_state::SavedState;
+use warren_replication::types::{Position, QueueId};
+use warren_shard::standby::{Query, Snapshot};
 
 use crate::definitions::propose;
 use crate::error::{HandOverError, StandbyError};
@@ -88,14 +91,20 @@ impl Leftover {
         StandbyError::HandOver { vhost: self.vhost.clone(), name: self.name.clone(), cause }
     }
 
-    /// Sends messages as those of a backup. The target queue skips those that it has already received.
-    async fn send(&self, pair: Pair<'_>, records: Bytes) -> Result<(), StandbyError> {
+    /// Sends messages as those of a backup, with their state. The target queue skips those that it has already received.
+    async fn send(&self, pair: Pair<'_>, saved: SavedState, messages: &[u8]) -> Result<(), StandbyError> {
         let Self { id, vhost, name, definitions } = self.clone();
         let path = format!("/api/queues/{}/{}/restore", encode(&vhost), encode(&name));
         let (cluster, id) = (pair.service.cluster.cluster_number().to_string(), id.0.to_string());
-        if pair.remote.view().await?.site.number != pair.other.site.number {
+        let there = pair.remote.view().await?;
+        if there.site.number != pair.other.site.number {
             return Err(self.error(HandOverError::Request(Box::new(StandbyError::WrongCluster))));
         }
+        let mut records = BytesMut::new();
+        if there.version >= FORMAT_4 {
+            Record::SavedState(SavedState { is_late: true, ..saved }).encode(&mut records);
+        }
+        records.extend_from_slice(messages);
         let sent = pair.remote.call(move |node| {
             let send = || node.post_stream(&path, &[("cluster", &cluster), ("queue", &id)], &records[..]);
             // Probe with an empty body first: a refusal would abort a long request.
@@ -118,22 +127,33 @@ impl Leftover {
 async fn hand_over(pair: Pair<'_>, queue: QueueId) -> Result<(), StandbyError> {
     let leftover = Leftover::of(&pair.service.cluster.catalog(), queue);
     let Some(leftover) = leftover.filter(|_| pair.site.forced) else { return Ok(()) };
+    // This site is passive, so the state and the messages need not be read at the same moment.
+    let query = Query { queue, from: 0, wants_stream_state: false, saved_version: Some(Position::default()) };
+    let Some(Snapshot { contents, saved: Some(mut saved), .. }) = pair.service.replicas.snapshot(query).await else {
+        return Err(leftover.error(HandOverError::Interrupted));
+    };
+    saved.close_gaps(&contents.live);
     let mut chunks = pair.service.store.read(vec![queue], std::time::Duration::ZERO);
-    let mut batch = BytesMut::new();
+    let (mut batch, mut end) = (BytesMut::new(), 0);
     while let Some(chunk) = chunks.recv().await {
         let mut chunk = BytesMut::from(chunk);
         while let Some(record) = take(&mut chunk).map_err(|error| leftover.error(HandOverError::Format(error)))? {
             match decode(record.clone()) {
-                Ok(Record::Message(_)) => batch.extend_from_slice(&record),
+                Ok(Record::Message(message)) => {
+                    end = message.offsets().end;
+                    batch.extend_from_slice(&record);
+                }
                 Ok(Record::Queue(_) | Record::Note(Note::Begun)) => {}
                 Ok(Record::Note(Note::Read { missing, .. })) if missing.is_empty() => {
-                    return if batch.is_empty() { Ok(()) } else { leftover.send(pair, batch.freeze()).await };
+                    return if batch.is_empty() { Ok(()) } else { leftover.send(pair, saved, &batch).await };
                 }
                 _ => return Err(leftover.error(HandOverError::Unreadable)),
             }
         }
         if batch.len() >= BATCH {
-            leftover.send(pair, batch.split().freeze()).await?;
+            let later = saved.messages.split_off(&end);
+            let messages = std::mem::replace(&mut saved.messages, later);
+            leftover.send(pair, SavedState { messages, ..SavedState::default() }, &batch.split()).await?;
         }
     }
     Err(leftover.error(HandOverError::Interrupted))

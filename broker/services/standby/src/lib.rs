@@ -3,6 +3,7 @@
 //!
 //! - `site.rs`: a site's role, as stored in the catalog; `switching.rs`: role changes
 //! - `source.rs`: the active site compares its queues with the copies; `follower.rs`: the standby updates them
+//! - `versions.rs`: when the standby asks for delivery counts, deduplication keys and similar state
 //! - `definitions.rs`: the same for everything but messages
 //! - `leftovers.rs`: queues that a site had before it became a standby
 //! - `progress.rs`: the standby's lag; `stall.rs`: its alarm
@@ -22,6 +23,7 @@ mod source;
 mod stall;
 mod switching;
 mod tasks;
+mod versions;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,9 @@
 
 use warren_broker::backup::Saved;
 use warren_broker::shard::Shards;
-use warren_replication::stream_state::StreamState;
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
-use warren_shard::standby::{Contents, Update};
+use warren_shard::standby::{Contents, Query, Snapshot, Update};
 
 use crate::report::Report;
 
@@ -14,8 +13,8 @@ pub trait Replicas: Send + Sync {
     /// See [`Shards::contents`].
     fn contents<'a>(&'a self, queues: &'a [(QueueId, u64)]) -> BoxFuture<'a, Vec<Option<Contents>>>;
 
-    /// See [`Shards::stream_contents`].
-    fn stream_contents(&self, stream: QueueId, from: u64) -> BoxFuture<'_, Option<(Contents, StreamState)>>;
+    /// See [`Shards::snapshot`].
+    fn snapshot(&self, query: Query) -> BoxFuture<'_, Option<Snapshot>>;
 
     /// See [`Shards::read_live`]. Blocks on the disk.
     fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved>;
@@ -29,8 +28,8 @@ impl Replicas for Shards {
         Box::pin(Self::contents(self, queues))
     }
 
-    fn stream_contents(&self, stream: QueueId, from: u64) -> BoxFuture<'_, Option<(Contents, StreamState)>> {
-        Box::pin(Self::stream_contents(self, stream, from))
+    fn snapshot(&self, query: Query) -> BoxFuture<'_, Option<Snapshot>> {
+        Box::pin(Self::snapshot(self, query))
     }
 
     fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved> {

@@ -107,16 +107,22 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StandbyErro
     decoded.ok_or(StandbyError::Decode)
 }
 
-/// Decodes a pair whose second part is absent in requests of earlier releases. Those ignore it as trailing bytes.
-pub(crate) fn decode_extended<T: DeserializeOwned, E: DeserializeOwned + Default>(
-    bytes: &[u8],
-) -> Result<(T, E), StandbyError> {
-    let (first, rest) = bytes
-        .strip_prefix(&[FORMAT])
-        .and_then(|rest| postcard::take_from_bytes(rest).ok())
-        .ok_or(StandbyError::Decode)?;
-    let extension = if rest.is_empty() { Some(E::default()) } else { postcard::from_bytes(rest).ok() };
-    Ok((first, extension.ok_or(StandbyError::Decode)?))
+/// Decodes a request with two extensions. Earlier releases omit one or both, and ignore them as trailing bytes.
+pub(crate) fn decode_extended<T, E, F>(bytes: &[u8]) -> Result<(T, E, F), StandbyError>
+where
+    T: DeserializeOwned,
+    E: DeserializeOwned + Default,
+    F: DeserializeOwned + Default,
+{
+    fn extension<E: DeserializeOwned + Default>(rest: &[u8]) -> Option<(E, &[u8])> {
+        if rest.is_empty() { Some((E::default(), rest)) } else { postcard::take_from_bytes(rest).ok() }
+    }
+    let parts = || {
+        let (request, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
+        let (first, rest) = extension(rest)?;
+        Some((request, first, extension(rest)?.0))
+    };
+    parts().ok_or(StandbyError::Decode)
 }
 
 #[cfg(test)]
@@ -126,9 +132,12 @@ mod tests {
 
     #[test]
     fn an_extension_is_compatible_in_both_directions() {
-        let (old, new) = (encode(&"request").unwrap(), encode(&("request", vec![7_u8])).unwrap());
-        assert_eq!(decode::<String>(&new).unwrap(), "request");
-        assert_eq!(decode_extended::<String, Vec<u8>>(&old).unwrap().1, [0_u8; 0]);
-        assert_eq!(decode_extended::<String, Vec<u8>>(&new).unwrap().1, [7]);
+        let newest = encode(&("request", 7_u8, 8_u8)).unwrap();
+        assert_eq!(decode::<String>(&newest).unwrap(), "request");
+        assert_eq!(decode::<(String, u8)>(&newest).unwrap().1, 7);
+        let requests = [encode(&"request").unwrap(), encode(&("request", 7_u8)).unwrap(), newest];
+        let extensions =
+            requests.map(|bytes| decode_extended::<String, u8, u8>(&bytes).map(|it| (it.1, it.2)).unwrap());
+        assert_eq!(extensions, [(0, 0), (7, 0), (7, 8)]);
     }
 }

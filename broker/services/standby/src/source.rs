@@ -10,19 +10,21 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_backup::find_queue;
 use warren_broker::backup::{Record, Saved};
+use warren_catalog::standby::is_passive;
 use warren_convert::amqp091::delay;
 use warren_membership::clock;
-use warren_message::{Message, ScheduleCommand};
+use warren_message::ScheduleCommand;
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::schedule::StoredCommand;
-use warren_shard::standby::Contents;
+use warren_shard::standby::{Contents, Query, Snapshot};
 
 use crate::Standby;
 use crate::error::StandbyError;
 use crate::ports::{Peers, Replicas};
 use crate::remote::{decode, decode_extended, encode};
 use crate::site::may_copy;
-use crate::snapshot::{self, Digest, Snapshot};
+use crate::snapshot::{self, Digest};
+use crate::versions::Known;
 
 /// The maximum number of queues in one request.
 pub(crate) const PAGE: usize = 1_000;
@@ -39,6 +41,9 @@ pub(crate) struct Request {
 
 /// The digests of the streams' states, by index in the request that they follow.
 pub(crate) type Digests = BTreeMap<usize, Digest>;
+
+/// The same for the versions of the queues' saved states. They follow the digests.
+pub(crate) type KnownStates = BTreeMap<usize, Known>;
 
 /// The state of a standby's copy of a queue.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,8 +79,8 @@ pub(crate) struct Original {
     pub(crate) live: Vec<Range<u64>>,
     /// Whether the copy is not level, even if it has the same live messages.
     pub(crate) is_changing: bool,
-    /// The first messages that the copy lacks, as records of a backup. If they are all that it lacks, a stream's state
-    /// follows unless the copy has it.
+    /// The first messages that the copy lacks, as records of a backup. If they are all that it lacks, the queue's states
+    /// follow unless the copy has them.
     pub(crate) messages: Bytes,
 }
 
@@ -94,8 +99,8 @@ impl Standby {
     /// # Errors
     /// The request is malformed.
     pub async fn local_changes(&self, request: &[u8]) -> Result<Vec<u8>, StandbyError> {
-        let (wanted, digests) = decode_extended(request)?;
-        encode(&read_local(self, wanted, digests).await.unwrap_or_default())
+        let (wanted, digests, known) = decode_extended(request)?;
+        encode(&read_local(self, wanted, digests, known).await.unwrap_or_default())
     }
 
     /// Answers a standby's request for the messages that its queues lack. Both are in the binary format
@@ -104,7 +109,7 @@ impl Standby {
     /// # Errors
     /// The request is malformed, or this site must not be copied by the requester.
     pub async fn changes(&self, request: &[u8], peers: Arc<dyn Peers>) -> Result<Vec<u8>, StandbyError> {
-        let (Request { cluster, copies }, digests) = decode_extended::<_, Digests>(request)?;
+        let (Request { cluster, copies }, digests, known) = decode_extended::<_, Digests, KnownStates>(request)?;
         if copies.len() > PAGE {
             return Err(StandbyError::TooManyQueues(PAGE));
         }
@@ -112,10 +117,9 @@ impl Standby {
         let mut requests = JoinSet::new();
         for (node, (indices, wanted)) in by_leader(self, &copies) {
             let (service, peers) = (self.clone(), Arc::clone(&peers));
-            let digests =
-                indices.iter().enumerate().filter_map(|(nth, index)| Some((nth, *digests.get(index)?))).collect();
+            let extensions = (select(&digests, &indices), select(&known, &indices));
             requests.spawn(async move {
-                std::iter::zip(indices, ask(&service, &*peers, node, wanted, digests).await.unwrap_or_default())
+                std::iter::zip(indices, ask(&service, &*peers, node, wanted, extensions).await.unwrap_or_default())
             });
         }
         let mut originals: Vec<Option<Original>> = copies.iter().map(|_| None).collect();
@@ -124,6 +128,11 @@ impl Standby {
         }
         encode(&originals)
     }
+}
+
+/// The values for the copies with these indices, by their position among them.
+fn select<T: Clone>(values: &BTreeMap<usize, T>, indices: &[usize]) -> BTreeMap<usize, T> {
+    indices.iter().enumerate().filter_map(|(nth, index)| Some((nth, values.get(index)?.clone()))).collect()
 }
 
 /// The requests for each node, with their indices among the copies.
@@ -150,66 +159,99 @@ async fn ask(
     peers: &dyn Peers,
     node: NodeId,
     wanted: Vec<QueueRequest>,
-    digests: Digests,
+    (digests, known): (Digests, KnownStates),
 ) -> Option<Vec<Option<Original>>> {
     if node == service.cluster.process().node {
-        return read_local(service, wanted, digests).await;
+        return read_local(service, wanted, digests, known).await;
     }
-    decode(&peers.changes(node, encode(&(wanted, digests)).ok()?).await.ok()?).ok()
+    decode(&peers.changes(node, encode(&(wanted, digests, known)).ok()?).await.ok()?).ok()
 }
 
-async fn read_local(service: &Standby, wanted: Vec<QueueRequest>, digests: Digests) -> Option<Vec<Option<Original>>> {
+async fn read_local(
+    service: &Standby,
+    wanted: Vec<QueueRequest>,
+    digests: Digests,
+    known: KnownStates,
+) -> Option<Vec<Option<Original>>> {
     let replicas = Arc::clone(&service.replicas);
-    let asked = wanted.iter().take(PAGE).enumerate().map(|(nth, it)| (it.queue, it.from, digests.contains_key(&nth)));
-    let asked: Vec<_> = asked.collect();
-    let found = std::iter::zip(wanted, snapshot::take(&*replicas, &asked).await).enumerate();
+    let has_stepped_down = is_passive(&service.cluster.catalog());
+    let query = |(nth, wanted): (usize, &QueueRequest)| Query {
+        queue: wanted.queue,
+        from: wanted.from,
+        wants_stream_state: digests.contains_key(&nth),
+        saved_version: known
+            .get(&nth)
+            .filter(|it| wanted.has_room && (it.is_due || has_stepped_down))
+            .map(|it| it.version),
+    };
+    let queries = wanted.iter().take(PAGE).enumerate().map(query).collect();
+    let found = std::iter::zip(wanted, snapshot::take(&*replicas, queries).await).enumerate();
     let reading = tokio::task::spawn_blocking(move || {
         let mut budget = BUDGET;
         let original = |(nth, (wanted, snapshot)): (usize, (QueueRequest, Option<Snapshot>))| {
-            let Snapshot { contents, state } = snapshot?;
-            let state = state.filter(|state| digests.get(&nth) != Some(&snapshot::digest(state)));
-            Some(read(&*replicas, wanted, Snapshot { contents, state }, &mut budget))
+            let mut snapshot = snapshot?;
+            snapshot.state.take_if(|state| digests.get(&nth) == Some(&snapshot::digest(state)));
+            Some(read(&*replicas, wanted, known.get(&nth), snapshot, &mut budget))
         };
         found.map(original).collect()
     });
     reading.await.ok()
 }
 
-/// A message or a command of a delay queue, changed so that it is due at the same time if the standby stores it
-/// `age` milliseconds later.
-fn aged(message: Message, age: u64) -> Message {
-    let rest = |delay: u32| u64::from(delay).saturating_sub(age);
-    match StoredCommand::read(&message) {
+/// Adds the record of a message or a command of a delay queue, changed so that it is due at the same time if the standby
+/// stores it `now`. Earlier releases need the remaining delay in the header.
+fn encode_aged(saved: Saved, now: u64, keeps_header: bool, out: &mut BytesMut) {
+    let rest = |delay: u32| u64::from(delay).saturating_sub(now.saturating_sub(saved.time));
+    let message = match StoredCommand::read(&saved.message) {
         Some(StoredCommand { command: ScheduleCommand::Move(delay), targets }) => {
             StoredCommand { command: ScheduleCommand::Move(rest(delay).max(1) as u32), targets }.write()
         }
-        Some(_) => message,
-        None => {
-            let delay = delay::of(&message);
-            delay::set(message, rest(delay))
+        Some(_) => saved.message,
+        None if keeps_header => {
+            let remaining = rest(delay::of(&saved.message));
+            return Saved { message: delay::set_remaining(saved.message, remaining), ..saved }
+                .encode_with_envelope(out);
         }
-    }
+        None => {
+            let remaining = rest(delay::of(&saved.message));
+            delay::set(saved.message, remaining)
+        }
+    };
+    Record::Message(Saved { message, ..saved }).encode(out);
 }
 
-fn read(replicas: &dyn Replicas, wanted: QueueRequest, snapshot: Snapshot, budget: &mut usize) -> Original {
-    let (QueueRequest { queue, from, has_room, is_room }, Snapshot { contents, state }) = (wanted, snapshot);
+/// `known` is absent in the requests of earlier releases.
+fn read(
+    replicas: &dyn Replicas,
+    wanted: QueueRequest,
+    known: Option<&Known>,
+    snapshot: Snapshot,
+    budget: &mut usize,
+) -> Original {
+    let (QueueRequest { queue, from, has_room, is_room }, Snapshot { contents, state, saved }) = (wanted, snapshot);
     let (mut messages, now, mut end) = (BytesMut::new(), clock::wall(), from);
     if has_room {
         for saved in replicas.read_live(queue, &contents, from, budget) {
             end = saved.offsets().end;
-            let message = if is_room { aged(saved.message, now.saturating_sub(saved.time)) } else { saved.message };
-            Record::Message(Saved { message, ..saved }).encode(&mut messages);
+            match is_room {
+                true => encode_aged(saved, now, known.is_some(), &mut messages),
+                false => Record::Message(saved).encode(&mut messages),
+            }
         }
     }
-    let Contents { next, mut is_changing, .. } = contents;
-    if let Some(state) = state.filter(|_| from <= next) {
+    let Contents { version, next, mut is_changing, .. } = contents;
+    if from <= next {
+        is_changing |= state.is_some() || known.is_some_and(|known| known.version != version);
         // A state that is ahead of the copy's messages would make consumers skip messages, and drop retries.
         if has_room && *budget > 0 && contents.live.first_from(end).is_none() {
             let before = messages.len();
-            Record::State(state).encode(&mut messages);
+            state
+                .map(Record::State)
+                .into_iter()
+                .chain(saved.map(Record::SavedState))
+                .for_each(|it| it.encode(&mut messages));
             *budget = budget.saturating_sub(messages.len() - before);
         }
-        is_changing = true;
     }
     Original { queue, next, live: contents.live.iter().collect(), is_changing, messages: messages.freeze() }
 }

@@ -7,6 +7,7 @@ use warren_http_client::model::Role;
 use crate::progress::Task;
 use crate::remote::Remote;
 use crate::site::{Pair, Site};
+use crate::versions::Versions;
 use crate::{Standby, definitions, follower, switching};
 
 /// The pause between two comparisons of definitions, and after a failure.
@@ -21,7 +22,7 @@ impl Standby {
 
 async fn repeat(service: &Standby, task: Task) {
     let mut cached: Option<Remote> = None;
-    let mut first = 0;
+    let (mut first, mut versions) = (0, Versions::default());
     loop {
         let site = Site::of(&service.cluster.catalog());
         let Some(other) = site.other.as_ref().filter(|_| service.cluster.health().is_ok()) else {
@@ -34,7 +35,7 @@ async fn repeat(service: &Standby, task: Task) {
         let pair = Pair { service, site: &site, other, remote };
         let begun = Instant::now();
         let pause = match (task, site.role) {
-            (Task::Queues, Role::Standby) => follower::round(pair, &mut first).await,
+            (Task::Queues, Role::Standby) => follower::round(pair, &mut first, &mut versions).await,
             (Task::Site, Role::Standby) if leads_catalog(service) => {
                 definitions::copy(pair).await.map(|_| SLOW_INTERVAL)
             }

@@ -39,7 +39,16 @@ pub fn of(message: &Message) -> u32 {
     BARE.envelope_of(message).annotations.delay.unwrap_or(0)
 }
 
-/// The message with another delay, of one millisecond at least.
+/// The message with another delay in its envelope, of one millisecond at least. Consumers see the original header.
+#[must_use]
+pub fn set_remaining(message: Message, millis: u64) -> Message {
+    let mut envelope = BARE.envelope_of(&message);
+    envelope.annotations.delay = Some(u32::try_from(millis).unwrap_or(u32::MAX).max(1));
+    Message { envelope: envelope.encode(), ..message }
+}
+
+/// The message with another delay in its header, of one millisecond at least. Unlike [`set_remaining`], this also works
+/// for a message that is stored without its envelope.
 #[must_use]
 pub fn set(message: Message, millis: u64) -> Message {
     let (original, message) = (Original::of(&message), converted(message));

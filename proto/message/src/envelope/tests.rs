@@ -3,14 +3,28 @@ use proptest::option::of;
 use proptest::prelude::*;
 
 use super::*;
+use crate::MovedBack;
 
 pub(crate) fn bytes(max: usize) -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..max).prop_map(Bytes::from)
 }
 
 prop_compose! {
-    fn sender()(origin in of(any::<[u64; 5]>()), producer in of((bytes(9), any::<(u64, u64, bool)>()))) -> Sender {
+    fn history()(
+        (time, count, paused_until, leaving) in any::<(u64, u32, Option<u64>, Option<u8>)>(),
+        moved_back in any::<Option<(u64, u64)>>(), annotations in vec((bytes(5), bytes(5)), 0..3),
+    ) -> Box<History> {
+        let moved_back = moved_back.map(|(distance, number)| MovedBack { distance, number });
+        Box::new(History { time, state: MessageState { count, paused_until, moved_back, leaving, annotations } })
+    }
+}
+
+prop_compose! {
+    fn sender()(
+        origin in of(any::<[u64; 5]>()), producer in of((bytes(9), any::<(u64, u64, bool)>())), history in of(history()),
+    ) -> Sender {
         Sender {
+            history,
             origin: origin.map(|[cluster, name, queue, sequence, floor]| {
                 Origin { queue: RemoteQueue { cluster, name, queue }, sequence, floor }
             }),
@@ -25,12 +39,13 @@ prop_compose! {
         (delay, schedule, deduplication_ttl, notify) in any::<(Option<u32>, Option<u32>, Option<u64>, Option<Option<u64>>)>(),
         (id, group, deduplication_value, filter_value) in (of(bytes(200)), of(bytes(9)), of(bytes(9)), of(bytes(9))),
         batch in of(1..=Envelope::MAX_BATCH),
-        (sender, delivery_time, client) in (sender(), any::<Option<u64>>(), of(bytes(9))),
+        (sender, (delivery_time, is_late), client) in (sender(), any::<(Option<u64>, bool)>(), of(bytes(9))),
         (max_timestamp, transaction) in (any::<Option<u64>>(), of((any::<(u64, u64)>(), 0..3u64))),
     ) -> Envelope {
         let (schedule, notify) = (schedule.map(ScheduleCommand::from_code), notify.map(|check_after| Notify { check_after }));
         let annotations = Annotations {
-            delay, schedule, deduplication_value, deduplication_ttl, notify, filter_value, delivery_time, client, sender,
+            delay, schedule, deduplication_value, deduplication_ttl, notify, filter_value, delivery_time, client, is_late,
+            sender,
         };
         let transaction = transaction
             .and_then(|((producer, epoch), part)| Some(Transactional { producer, epoch, part: Part::from_code(part)? }));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use warren_message::{Message, Origin, Producer, Sender};
+use warren_message::{Message, MessageState, Origin, Producer, Sender};
 
 use super::Leader;
 use crate::keys::Key;
@@ -46,6 +46,8 @@ struct Intake {
     arrivals: Vec<(Origin, u64)>,
     producers: BTreeSet<Bytes>,
     aborted: Vec<Note>,
+    /// The states of copied messages, with their new offsets.
+    copied: Vec<(u64, MessageState)>,
 }
 
 impl Leader {
@@ -68,6 +70,7 @@ impl Leader {
             arrivals: Vec::new(),
             producers: BTreeSet::new(),
             aborted: Vec::new(),
+            copied: Vec::new(),
         };
         let (mut confirmed, mut refused, mut again) = (Vec::new(), Vec::new(), None);
         self.builder.messages.reserve(messages.len());
@@ -133,7 +136,7 @@ impl Leader {
         let Intake { session, floor, ref mut terms, ref mut taken, .. } = *intake;
         let (span, time) = (message.span(), state.wall.max(state.log.time()));
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
-        let Sender { origin, producer } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
+        let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
         // Messages that come back from a backup were all in the queue, whatever their keys.
         let is_known = |(key, _): &(Key, u64)| {
             let is_committed = !terms.released.contains(key) && state.queue_state.keys().holds(*key, time);
@@ -166,7 +169,11 @@ impl Leader {
             return self.builder.duplicate(session, floor, run, None);
         }
         for (key, window) in keys {
-            let until = time.saturating_add(window);
+            // The window of a copied message began in its original queue.
+            let until = match &history {
+                Some(history) => history.time.saturating_add(window).max(state.queue_state.keys().until(key)),
+                None => time.saturating_add(window),
+            };
             self.keys.insert(key, until);
             intake.keys.push((key, until));
         }
@@ -183,6 +190,9 @@ impl Leader {
             intake.aborted.extend(self.producers.record(&name, (producer.as_ref(), transaction), span, offset));
             intake.producers.insert(name);
         }
+        if let Some(history) = history.filter(|history| !history.state.is_new()) {
+            intake.copied.push((self.next_offset(state).0, history.state));
+        }
         self.builder.publish(session, floor, run, message);
     }
 
@@ -197,10 +207,10 @@ impl Leader {
         matches!(known, Sequence::Taken | Sequence::Settled)
     }
 
-    /// Adds origins, keys and producers to the entry that holds their messages, so that both are kept or
+    /// Adds origins, keys, producers and copied states to the entry that holds their messages, so that both are kept or
     /// neither is.
     fn record_identities(&mut self, intake: Intake) {
-        let Intake { session, floor, terms, taken, keys, mut arrivals, producers, aborted } = intake;
+        let Intake { session, floor, terms, taken, keys, mut arrivals, producers, aborted, copied } = intake;
         *self.appended.enter(session, floor) = taken;
         arrivals.sort_unstable();
         for (Origin { queue, sequence, floor }, last) in arrivals {
@@ -212,6 +222,9 @@ impl Leader {
             self.builder.note(Note::Producer { name: Bytes::copy_from_slice(&name), state });
         }
         aborted.into_iter().for_each(|note| self.builder.note(note));
+        if !copied.is_empty() {
+            self.builder.note(Note::Copied(copied));
+        }
         self.evict_producers();
     }
 }

@@ -161,7 +161,7 @@ fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
 fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
     let session = Session { channel, ..session() };
     let queue = RemoteQueue { cluster: 77, name: 1, queue: 5 };
-    let sender = |place: &u64| Sender { origin: Some(Origin { queue, sequence: *place, floor }), producer: None };
+    let sender = |place: &u64| Sender { origin: Some(Origin { queue, sequence: *place, floor }), ..Sender::default() };
     let senders = places.iter().map(sender).collect();
     let messages = places.iter().zip(1..).map(|(place, sequence)| (sequence, message(*place).1)).collect();
     let terms = Some(Box::new(Terms { senders, ..Terms::default() }));

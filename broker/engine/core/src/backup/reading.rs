@@ -5,11 +5,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use warren_convert::amqp091::BARE;
 use warren_message::Message;
+use warren_replication::queue_state::QueueState;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::recovery::RecoveryError;
+use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Offset, QueueId};
+use warren_replication::types::{Offset, Position, QueueId};
 use warren_shard::schedule::DueTimes;
 use warren_store::{Database, Moment, StoreError};
 
@@ -33,6 +35,8 @@ pub struct Wanted {
     pub is_room: bool,
     /// Whether it is a stream whose [`StreamState`] is wanted.
     pub has_state: bool,
+    /// Whether its [`SavedState`] is wanted.
+    pub has_saved_state: bool,
 }
 
 /// Why a queue could not be read.
@@ -118,7 +122,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
     moment: &Moment<'_>,
     mut reader: LogReader<'_>,
     node: &str,
-    Wanted { is_room, has_state, .. }: Wanted,
+    Wanted { is_room, has_state, has_saved_state, .. }: Wanted,
     out: &mut Outgoing<F>,
 ) -> Result<Note, Unreadable> {
     let (mut recovery, first) = reader.checkpoint(moment).map_err(|error| match error {
@@ -138,7 +142,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
         false => Unreadable::Damaged(node.to_owned()),
     })?;
     let mut missing = state.live().clone();
-    let mut due = DueTimes::default();
+    let (mut due, mut compacted) = (DueTimes::default(), RangeSet::new());
     let (mut stream, start) = (has_state.then(|| StreamState::of(&state)), state.live().first().unwrap_or(0));
     if is_room {
         reader.scan(moment, first, |_, checked| {
@@ -153,8 +157,11 @@ fn messages<F: FnMut(Bytes) -> bool>(
         let may_lack_bodies = has_state || matches!(checked, Checked::Intact(_));
         // The messages of an entry that cannot be read stay in `missing`.
         let Some(entry) = checked.entry() else { return true };
-        // Messages without a body were settled by a leader that an unclean election has left behind (§6.3).
-        record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies).for_each(|gone| missing.remove(gone));
+        // Key compaction has removed these messages. In a queue, a leader that an unclean election has left behind settled
+        // them (§6.3).
+        for gone in record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies) {
+            missing.take(gone, |live| compacted.insert(live));
+        }
         each(&entry, state.live(), |offset, time, message| {
             missing.remove(offset..offset + message.span());
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
@@ -173,9 +180,24 @@ fn messages<F: FnMut(Bytes) -> bool>(
     let missing = missing.iter().map(|range| (range.start, range.end - 1)).collect();
     let (next, mut records) = (state.next_offset().0, BytesMut::new());
     // Earlier releases can restore a stream whose messages imply its state.
-    let stream = stream.filter(|stream| !stream.is_empty() || next > 0 && !state.live().contains(next - 1));
+    let lacks_last = next > 0 && (!state.live().contains(next - 1) || compacted.contains(next - 1));
+    let stream = stream.filter(|stream| !stream.is_empty() || lacks_last);
     stream.into_iter().flat_map(StreamState::split).for_each(|part| Record::State(part).encode(&mut records));
-    Ok(Note::Read { next, missing, state: records.into() })
+    let compacted = if has_state { compacted } else { RangeSet::new() };
+    let saved_state = if has_saved_state { saved_state(&state, compacted) } else { Vec::new() };
+    Ok(Note::Read { next, missing, state: records.into(), saved_state })
+}
+
+/// The record of a queue's [`SavedState`]; empty if its messages imply it.
+fn saved_state(state: &QueueState, compacted: RangeSet) -> Vec<u8> {
+    // Without a version, an unchanged state stays in an unchanged file.
+    let mut saved = SavedState { version: Position::default(), compacted, ..SavedState::of(state) };
+    saved.close_gaps(state.live());
+    let mut record = BytesMut::new();
+    if !saved.is_empty() {
+        Record::SavedState(saved).encode(&mut record);
+    }
+    record.into()
 }
 
 /// Whether a message is live, or a part of a batch.
@@ -307,8 +329,10 @@ mod tests {
         queues: &[QueueId],
         meanwhile: impl FnOnce(),
     ) -> (Vec<(u64, String)>, Vec<Note>) {
-        let wanted: Vec<Wanted> =
-            queues.iter().map(|queue| Wanted { queue: *queue, is_room: false, has_state: false }).collect();
+        let wanted: Vec<Wanted> = queues
+            .iter()
+            .map(|queue| Wanted { queue: *queue, is_room: false, has_state: false, has_saved_state: true })
+            .collect();
         let (mut meanwhile, mut buffer) = (Some(meanwhile), BytesMut::new());
         let (mut messages, mut notes) = (Vec::new(), Vec::new());
         read(database, repairs, &wanted, Duration::ZERO, |chunk| {
@@ -327,14 +351,18 @@ mod tests {
                     messages.push((saved.offset.0, String::from_utf8(saved.message.body.to_vec()).unwrap()));
                 }
                 Record::Note(note) => notes.push(note),
-                Record::Queue(_) | Record::State(_) => {}
+                Record::Queue(_) | Record::State(_) | Record::SavedState(_) => {}
             }
         }
         (messages, notes)
     }
 
     fn told(next: u64, missing: &[(u64, u64)]) -> Vec<Note> {
-        vec![Note::Begun, Note::Read { next, missing: missing.to_vec(), state: Vec::new() }, Note::Over]
+        vec![
+            Note::Begun,
+            Note::Read { next, missing: missing.to_vec(), state: Vec::new(), saved_state: Vec::new() },
+            Note::Over,
+        ]
     }
 
     fn said(messages: &[(u64, &str)]) -> Vec<(u64, String)> {
@@ -353,7 +381,7 @@ mod tests {
             leader.settle(0);
             leader.publish(&["e"]);
         });
-        let nothing = Note::Read { next: 0, missing: Vec::new(), state: Vec::new() };
+        let nothing = Note::Read { next: 0, missing: Vec::new(), state: Vec::new(), saved_state: Vec::new() };
         let mut notes = told(4, &[]);
         notes.insert(1, nothing);
         assert_eq!(found, (said(&[(0, "a"), (2, "c"), (3, "d")]), notes));

@@ -1,4 +1,4 @@
-//! The records of backups. Files hold only messages and the states of streams. In a stream between a node and who makes the
+//! The records of backups. Files hold only messages and the states of queues. In a stream between a node and who makes the
 //! backup there are also notes, and before the records of a queue it is said which one it is.
 //!
 //! A record is the length of its content, a CRC-32C of it (both u32), and the content, whose first octet
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warren_message::Message;
 use warren_message::block::{self, Rows};
+use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Offset, QueueId};
 
@@ -21,6 +22,7 @@ const NOTE: u8 = 3;
 /// releases can read them.
 const BLOCK: u8 = 4;
 const STATE: u8 = 5;
+const SAVED_STATE: u8 = 6;
 
 /// A record.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +31,8 @@ pub enum Record {
     Message(Saved),
     /// The producers and positions of a stream, or a part of them. It follows the stream's messages.
     State(StreamState),
+    /// The states of a queue's messages, and its deduplication keys. A restore needs it before the messages.
+    SavedState(SavedState),
     /// The records that follow are about this queue.
     Queue(QueueId),
     /// Something to know about the stream.
@@ -64,6 +68,9 @@ pub enum Note {
         /// A stream's [`Record::State`] records. They are part of this note so that earlier releases ignore them.
         #[serde(default, skip_serializing_if = "Vec::is_empty", with = "as_base64")]
         state: Vec<u8>,
+        /// The same for the queue's [`Record::SavedState`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty", with = "as_base64")]
+        saved_state: Vec<u8>,
     },
     /// The present queue could not be read.
     Failed(String),
@@ -104,10 +111,12 @@ pub enum FormatError {
 impl Record {
     /// Adds the encoded record.
     pub fn encode(&self, out: &mut BytesMut) {
-        let start = out.len();
-        out.put_bytes(0, HEAD);
-        match self {
-            Self::Message(saved) => saved.encode(out),
+        frame(out, |out| match self {
+            Self::Message(saved) => saved.write(saved.message.fits_bare(), out),
+            Self::SavedState(state) => {
+                out.put_u8(SAVED_STATE);
+                state.encode(out);
+            }
             Self::State(state) => {
                 out.put_u8(STATE);
                 state.encode(out);
@@ -121,13 +130,20 @@ impl Record {
                 // JSON of these types cannot fail.
                 out.put_slice(&serde_json::to_vec(note).unwrap_or_default());
             }
-        }
-        let content = start + HEAD;
-        let length = ((out.len() - content) as u32).to_le_bytes();
-        let checksum = crc_fast::crc32_iscsi(&out[content..]).to_le_bytes();
-        out[start..start + 4].copy_from_slice(&length);
-        out[start + 4..content].copy_from_slice(&checksum);
+        });
     }
+}
+
+/// Adds a record with the content that `write` appends.
+fn frame(out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+    let start = out.len();
+    out.put_bytes(0, HEAD);
+    write(out);
+    let content = start + HEAD;
+    let length = ((out.len() - content) as u32).to_le_bytes();
+    let checksum = crc_fast::crc32_iscsi(&out[content..]).to_le_bytes();
+    out[start..start + 4].copy_from_slice(&length);
+    out[start + 4..content].copy_from_slice(&checksum);
 }
 
 impl Saved {
@@ -137,13 +153,18 @@ impl Saved {
         self.offset.0..self.offset.0.saturating_add(self.message.span())
     }
 
-    fn encode(&self, out: &mut BytesMut) {
+    /// Adds its record, with the envelope even if the properties could imply one.
+    pub fn encode_with_envelope(&self, out: &mut BytesMut) {
+        frame(out, |out| self.write(false, out));
+    }
+
+    fn write(&self, is_bare: bool, out: &mut BytesMut) {
         let Self { offset, time, message: Message { exchange, routing_key, properties, body, .. } } = self;
         out.reserve(HEAD + 32 + self.message.weight());
-        out.put_u8(if self.message.fits_bare() { MESSAGE } else { BLOCK });
+        out.put_u8(if is_bare { MESSAGE } else { BLOCK });
         out.put_u64_le(offset.0);
         out.put_u64_le(*time);
-        if !self.message.fits_bare() {
+        if !is_bare {
             return block::write([&self.message], out);
         }
         for short in [exchange, routing_key] {
@@ -211,6 +232,7 @@ pub fn decode(mut record: Bytes) -> Result<Record, FormatError> {
         MESSAGE => Saved::decode(content).map(Record::Message),
         BLOCK => Saved::decode_block(content).map(Record::Message),
         STATE => StreamState::decode(&content).ok().map(Record::State),
+        SAVED_STATE => SavedState::decode(&content).ok().map(Record::SavedState),
         QUEUE => number(&mut content).map(|queue| Record::Queue(QueueId(queue))),
         NOTE => serde_json::from_slice(&content).ok().map(Record::Note),
         other => return Err(FormatError::Kind(other)),
@@ -252,9 +274,11 @@ mod tests {
             (any::<u64>(), missing, any::<Vec<u8>>()).prop_map(|(next, missing, state)| Record::Note(Note::Read {
                 next,
                 missing,
+                saved_state: state.clone(),
                 state
             })),
             Just(Record::State(StreamState::default())),
+            Just(Record::SavedState(SavedState::default())),
             any::<String>().prop_map(|why| Record::Note(Note::Failed(why))),
             Just(Record::Note(Note::Plan(json!({"a": [1, null]})))),
             Just(Record::Note(Note::Over)),
@@ -303,7 +327,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(octets in proptest::collection::vec(any::<u8>(), 0..100), kind in 0u8..6) {
+        fn garbage_never_panics(octets in proptest::collection::vec(any::<u8>(), 0..100), kind in 0u8..7) {
             let mut buffer = BytesMut::from(&octets[..]);
             while let Ok(Some(record)) = take(&mut buffer) {
                 let _ = decode(record);

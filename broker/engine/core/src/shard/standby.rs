@@ -1,9 +1,8 @@
 //! Reads queues for a standby site, and updates the copies there.
 
 use warren_replication::record;
-use warren_replication::stream_state::StreamState;
 use warren_replication::types::QueueId;
-use warren_shard::standby::{Contents, Update};
+use warren_shard::standby::{Contents, Query, Snapshot, Update};
 use warren_shard::step::Input;
 
 use super::mailbox::Mail;
@@ -27,14 +26,11 @@ impl Shards {
         contents
     }
 
-    /// The same for one stream, with its state at the same moment. The request is sent before the future is polled.
-    pub fn stream_contents(
-        &self,
-        stream: QueueId,
-        from: u64,
-    ) -> impl Future<Output = Option<(Contents, StreamState)>> + use<> {
-        self.of(stream).look(move |shard| {
-            Some((shard.contents(now(), stream, from)?, StreamState::of(shard.replica(stream)?.queue_state())))
+    /// The same for one queue, with its states at the same moment. The request is sent before the future is polled.
+    pub fn snapshot(&self, query: Query) -> impl Future<Output = Option<Snapshot>> + use<> {
+        self.of(query.queue).look(move |shard| {
+            let contents = shard.contents(now(), query.queue, query.from)?;
+            Some(Snapshot::of(contents, shard.replica(query.queue)?.queue_state(), query))
         })
     }
 

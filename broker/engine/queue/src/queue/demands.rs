@@ -4,7 +4,6 @@
 use std::hash::Hash;
 
 use super::{Arrival, Queue, Stage};
-use crate::rules::Rules;
 
 impl<K: Copy + Eq + Hash> Queue<K> {
     /// Adds a committed message. If it is in the queue already, only its priority, due time and
@@ -76,11 +75,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         due
     }
 
-    /// Makes messages leave from the head of the queue until it is within its length limits.
-    pub fn take_excess(&mut self, rules: &Rules) -> Vec<u64> {
+    /// Makes messages leave from the head of the queue until it is within these limits on the number of ready messages
+    /// and on the bytes of their bodies.
+    pub fn take_excess(&mut self, max_length: Option<u64>, max_bytes: Option<u64>) -> Vec<u64> {
         let mut excess = Vec::new();
-        while rules.max_length.is_some_and(|max| self.ready.all().len() > max)
-            || rules.max_bytes.is_some_and(|max| self.ready.all().body_bytes() > max)
+        while max_length.is_some_and(|max| self.ready.all().len() > max)
+            || max_bytes.is_some_and(|max| self.ready.all().body_bytes() > max)
         {
             let Some(offset) = self.ready.drop_head() else { break };
             self.leaving.insert_one(offset);
@@ -135,7 +135,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Options, Window};
+    use crate::{Options, Rules, Window};
 
     #[test]
     fn consumers_keep_their_order_whichever_node_claims_first() {

@@ -317,7 +317,7 @@ proptest! {
                     prop_assert_eq!(queue.take_due(model.now, fresh), model.take_due(fresh));
                 }
                 Step::Excess => {
-                    let excess = queue.take_excess(&model.rules);
+                    let excess = queue.take_excess(model.rules.max_length, model.rules.max_bytes);
                     prop_assert_eq!(excess, model.take_excess());
                 }
                 Step::Rest(o, pause) => {

@@ -155,6 +155,7 @@ impl Leader {
             queue.inherit_reserved(offset, number(&mut self.sites, site));
         }
         self.supply.inherit(&queue);
+        self.limits.inherit(queue_state);
         let noted = queue_state.notes().map(Notes::usage).unwrap_or_default();
         self.usage.inherit(noted, self.takeover.is_continuous, &self.rules, cluster.clock());
         let purges = queue_state.notes().filter(|_| !mutation::on(Mutation::ForgetPurges)).map(Notes::purges);

@@ -85,13 +85,14 @@ impl Leader {
         if self.rules.standby {
             return Some(standby::refusal());
         }
-        let refuses = refuses(&self.rules);
+        // Messages from a backup were in the queue before.
+        let is_new = session.kind != SessionKind::Restore;
+        let refuses = is_new && refuses(&self.rules);
         let knows = dedup_keys::asks(&self.rules);
         let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
         let (bare, mut unwanted) = (&settings.bare, BTreeSet::new());
         let misrouted = self.misrouted(messages, bare);
-        // Messages from a backup were in the queue before.
-        if let Some(selector) = self.rules.selector.as_ref().filter(|_| session.kind != SessionKind::Restore) {
+        if let Some(selector) = self.rules.selector.as_ref().filter(|_| is_new) {
             unwanted.extend(
                 (0..messages.len())
                     .filter(|nth| !(settings.selects)(selector, &messages[*nth].1, log.clock.wall, &mut 0)),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue_messages::ToLeader;
 use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Process, Session};
+use warren_replication::types::{Process, Session, SessionKind};
 
 use super::{Leader, Log};
 use crate::cluster_view::ClusterView;
@@ -33,9 +33,12 @@ impl Leader {
         self.has_served && !(self.rules.releases_keys && self.intake.has_more())
     }
 
-    fn can_decide(&self, messages: &[(u64, Message)], log: &Log<'_>) -> bool {
+    fn can_decide(&self, session: &Session, messages: &[(u64, Message)], log: &Log<'_>) -> bool {
+        // A restored message must not be delivered before its notes are applied.
         self.can_decide_all()
-            || !self.rules.releases_keys && (self.surely_fit(messages, log) || mutation::on(Mutation::RefuseEarly))
+            || !self.rules.releases_keys
+                && session.kind != SessionKind::Restore
+                && (self.surely_fit(messages, log) || mutation::on(Mutation::RefuseEarly))
     }
 
     /// Returns the message if it can be handled now, and holds it back otherwise. Publishes beyond
@@ -49,7 +52,9 @@ impl Leader {
     ) -> Option<ToLeader> {
         let is_first = self.held_publishes.is_empty();
         match &message {
-            ToLeader::Publish { messages, .. } if is_first && self.can_decide(messages, log) => return Some(message),
+            ToLeader::Publish { session, messages, .. } if is_first && self.can_decide(session, messages, log) => {
+                return Some(message);
+            }
             ToLeader::Publish { .. } if self.held_publishes.bytes >= limit => return None,
             ToLeader::Publish { session, messages, .. } => {
                 self.held_publishes.sessions.insert(*session);

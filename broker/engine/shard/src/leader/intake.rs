@@ -108,6 +108,11 @@ impl Intake {
         !self.todo.is_empty()
     }
 
+    /// The first message that has not been examined yet.
+    pub(super) fn first_awaited(&self) -> Option<u64> {
+        self.todo.first()
+    }
+
     /// Whether this message has not been examined yet.
     pub(super) fn awaits(&self, offset: u64) -> bool {
         self.todo.contains(offset)

@@ -31,7 +31,10 @@ impl Leader {
             ToLeader::Publish { .. } if self.is_closed() => {}
             ToLeader::Publish { session, floor, prev, mut messages } => {
                 self.traces.received(&cluster.settings.bare, session, &messages);
-                let senders = self.senders.take(&mut messages, log);
+                let mut senders = self.senders.take(&mut messages, log);
+                if session.kind == SessionKind::Restore {
+                    self.before_restore(messages.len(), &mut senders, log);
+                }
                 let terms = with_senders(self.terms(session, &messages, log, cluster.settings), senders);
                 let weighs = self.weighs_publishes();
                 let bodies = if weighs { messages.iter().map(|(_, m)| m.body.len() as u64).sum() } else { 0 };
@@ -44,10 +47,7 @@ impl Leader {
                     self.gate.proposed(end.0, bodies);
                 }
                 if session.kind == SessionKind::Restore {
-                    // Consumers may have had them after the backup was made. The watermark says so to later
-                    // leaders.
-                    self.may_have_delivered(end);
-                    log.propose(Proposal::Watermark(end));
+                    self.after_restore(log);
                 }
             }
             ToLeader::Block(published) if published.session.kind != SessionKind::Client => {
@@ -88,14 +88,6 @@ impl Leader {
                     self.waiting.push_back((from, message));
                 }
             }
-        }
-    }
-
-    /// Consumers elsewhere may have had any message below this offset.
-    pub(crate) fn may_have_delivered(&mut self, below: Offset) {
-        self.restored = below.0;
-        if let Some(queue) = &mut self.queue {
-            queue.may_have_delivered(below.0);
         }
     }
 

@@ -18,6 +18,7 @@
 //! - `demand` enforces shares of a channel-wide prefetch, and reports backlogs to their channels
 //! - `groups` answers queries about message groups; `partition` takes part in adding partitions
 //! - `selecting` serves consumers with selectors, `browsers` those that only look; `scan` reads for both
+//! - `copies` takes in the messages of a restore or a standby site
 //! - `traces` notes what happens to messages, if a policy wants it; `tags` names consumers
 
 mod annotations;
@@ -26,6 +27,7 @@ mod browsers;
 mod closing;
 mod commands;
 mod commits;
+mod copies;
 mod delivering;
 mod demand;
 mod departed;
@@ -74,6 +76,7 @@ use warren_replication::types::{
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
 use crate::drains::Drains;
+use crate::exemption::Limits;
 use crate::named::NamedRequests;
 use crate::outbox::Outboxes;
 use crate::step::{CatalogRequest, Totals};
@@ -88,6 +91,7 @@ use held_publishes::HeldPublishes;
 use intake::Intake;
 pub(crate) use log::Log;
 use moves::Moves;
+use notes::Unapplied;
 use partition::Resizing;
 use questions::Questions;
 use recipients::Review;
@@ -130,10 +134,12 @@ pub(crate) struct Leader {
     pub(crate) moves: Moves,
     /// Messages below this offset may have been delivered before they came back from a backup.
     restored: u64,
+    limits: Limits,
+    unapplied: Unapplied,
     /// Messages from this offset on became ready in this turn. Waiting consumers get them before
     /// their time to live is checked.
     fresh: u64,
-    /// The takeover is complete, and the notes of earlier leaders are applied.
+    /// The takeover is complete.
     has_served: bool,
     usage: Usage,
     statistics: Statistics,
@@ -214,6 +220,8 @@ impl Leader {
             scan: None,
             moves,
             restored: 0,
+            limits: Limits::default(),
+            unapplied: Unapplied::default(),
             fresh: u64::MAX,
             has_served: false,
             usage: Usage::default(),
@@ -436,9 +444,13 @@ impl Leader {
             self.propose_settle(from, offsets, reason, log);
         }
         if !std::mem::replace(&mut self.has_served, true) {
-            self.restore_notes(log);
+            self.unapplied.offsets.insert(0..log.queue_state().next_offset().0);
             // The last consumer may have left during the takeover, or with the old leader's node.
             self.left_unused |= self.usage.had_consumer();
+        }
+        // The notes of a standby site's queue follow those of the active site until the takeover.
+        if !self.rules.standby {
+            self.apply_notes(log);
         }
         if let Some(queue) = &mut self.queue {
             let (left, dead) = self.departed.give_back(queue, &self.rules, log, cluster);
@@ -447,6 +459,8 @@ impl Leader {
         }
         if self.rules.standby {
             // The active site alone decides what becomes of messages.
+            self.note_transfers(log);
+            self.limits.exempt_all(&self.rules, log);
             self.answer_due(log);
             return None;
         }

@@ -146,6 +146,13 @@ impl Moves {
         !self.moving.is_empty() || !self.waiting.values().all(RangeSet::is_empty)
     }
 
+    /// The messages that are in transit, with their reasons.
+    pub(super) fn in_transit(&self) -> impl Iterator<Item = (u64, Reason)> {
+        let waiting =
+            self.waiting.iter().flat_map(|(reason, all)| all.iter().flatten().map(|offset| (offset, *reason)));
+        waiting.chain(self.moving.iter().map(|(offset, moving)| (*offset, moving.then.unwrap_or(moving.reason))))
+    }
+
     fn first(&self) -> Option<(u64, Reason)> {
         self.waiting.iter().filter_map(|(reason, waiting)| Some((waiting.first()?, *reason))).min()
     }

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use warren_queue::{Queue, Reason, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::mutation::{self, Mutation};
-use warren_replication::notes::Note;
+use warren_replication::notes::{Note, REFUSED};
 use warren_replication::step::Proposal;
 use warren_replication::types::{Index, Offset};
 
@@ -17,6 +18,21 @@ use crate::step::Deferral;
 /// The reasons for which a message is removed. A reason's position here is its code in the log.
 const LEAVING: [Reason; 6] =
     [Reason::Rejected, Reason::Expired, Reason::MaxLength, Reason::DeliveryLimit, Reason::Acknowledged, Reason::Purged];
+
+const _: () = assert!(matches!(LEAVING[REFUSED as usize], Reason::MaxLength));
+
+/// The reason that a code in the log stands for.
+pub(super) fn leaving_reason(code: u8) -> Option<Reason> {
+    LEAVING.get(usize::from(code)).copied()
+}
+
+/// The messages whose notes this leader did not write itself, and has yet to apply to its queue.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Unapplied {
+    pub(super) offsets: RangeSet,
+    /// Their notes may change up to this entry.
+    pub(super) entry: Index,
+}
 
 /// Proposes the return of messages with their new delivery counts, and notes on where they go.
 /// Returns the entry that holds the return.
@@ -50,12 +66,25 @@ pub(super) fn propose_return(
 impl Leader {
     /// The mover could not complete these transfers. They may wait for long, so they are noted.
     pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, log: &mut Log<'_>) {
-        let mut leaving: BTreeMap<u8, RangeSet> = BTreeMap::new();
-        for deferral in deferrals {
-            let offset = deferral.offset.0;
-            let reason = self.moves.defer(deferral).filter(|_| self.rules.format_3);
-            let mut noted = log.queue_state().notes().into_iter().flat_map(|notes| notes.leaving());
-            if let Some(code) = LEAVING.iter().position(|listed| Some(*listed) == reason)
+        let defer = |deferral: Deferral| Some((deferral.offset.0, self.moves.defer(deferral)?));
+        let deferred: Vec<_> = deferrals.into_iter().filter_map(defer).collect();
+        self.note_leaving(deferred, log);
+    }
+
+    /// The site has stepped down, so its transfers wait. The site that takes over learns of them from the notes.
+    pub(super) fn note_transfers(&self, log: &mut Log<'_>) {
+        // An uncommitted entry may have the notes already, and its commit causes another turn.
+        if !log.replica.has_uncommitted() {
+            self.note_leaving(self.moves.in_transit(), log);
+        }
+    }
+
+    fn note_leaving(&self, messages: impl IntoIterator<Item = (u64, Reason)>, log: &mut Log<'_>) {
+        let (mut leaving, state) = (BTreeMap::<u8, RangeSet>::new(), log.queue_state());
+        for (offset, reason) in messages.into_iter().filter(|_| self.rules.format_3) {
+            let mut noted = state.notes().into_iter().flat_map(|notes| notes.leaving());
+            if let Some(code) = LEAVING.iter().position(|listed| *listed == reason)
+                && state.live().contains(offset)
                 && !noted.any(|(_, offsets)| offsets.contains(offset))
             {
                 leaving.entry(code as u8).or_default().insert_one(offset);
@@ -66,21 +95,32 @@ impl Leader {
         }
     }
 
-    /// Applies the notes of earlier leaders. Messages that clients have claimed are not ready, so notes
-    /// on their position are outdated and have no effect.
-    pub(super) fn restore_notes(&mut self, log: &mut Log<'_>) {
-        let notes = log.queue_state().notes().filter(|_| !mutation::on(Mutation::ForgetNotes));
-        let (Some(queue), Some(notes)) = (&mut self.queue, notes) else { return };
-        for (offset, until) in notes.paused() {
+    /// Applies the notes of earlier leaders, and those of copied messages that have reached the queue. Messages that
+    /// clients have claimed are not ready, so notes on their position are outdated and have no effect.
+    pub(super) fn apply_notes(&mut self, log: &mut Log<'_>) {
+        let (Some(start), Some(queue)) = (self.unapplied.offsets.first(), &mut self.queue) else { return };
+        let state = log.queue_state();
+        let end = self.intake.first_awaited().unwrap_or(state.next_offset().0);
+        let ranges = self.unapplied.offsets.iter().take_while(|range| range.start < end);
+        let ranges: Vec<_> = ranges.map(|range| range.start..range.end.min(end)).collect();
+        if state.applied().index >= self.unapplied.entry && start < end {
+            self.unapplied.offsets.remove(start..end);
+        }
+        let Some(notes) = state.notes().filter(|_| !mutation::on(Mutation::ForgetNotes)) else { return };
+        for (offset, until) in ranges.iter().flat_map(|range| notes.paused(range.clone())) {
             queue.rest(offset, Some(until));
         }
-        for (offset, next) in notes.moved_back() {
-            queue.restore_move_to_back(offset, next);
+        if ranges.iter().any(|range| notes.has_moved_back(range.clone())) {
+            // All of them move again, because their order is not that of their offsets.
+            notes.moved_back().into_iter().for_each(|(offset, next)| queue.restore_move_to_back(offset, next));
         }
         let mut leaving = Vec::new();
-        for (code, offsets) in notes.leaving() {
-            if let Some(reason) = LEAVING.get(usize::from(code)) {
-                leaving.push((*reason, offsets.iter().flatten().filter(|offset| queue.doom(*offset)).collect()));
+        for (code, noted) in notes.leaving() {
+            if let Some(reason) = leaving_reason(code) {
+                let offsets = ranges.iter().flat_map(|range| {
+                    noted.iter_from(range.start).flatten().take_while(move |offset| *offset < range.end)
+                });
+                leaving.push((reason, offsets.filter(|offset| queue.doom(*offset)).collect()));
             }
         }
         leaving.into_iter().for_each(|(reason, offsets)| self.bury(offsets, reason, log));

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use warren_queue::{Kind, Reason, Rules};
+use warren_queue::{Counts, Kind, Reason, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
@@ -42,6 +42,7 @@ impl Leader {
             // Clients could not use the queue, and those that had it were sent away.
             self.usage.reset(log.clock.now);
             self.left_unused = false;
+            self.limits.exempt_all(rules, log);
         } else if self.rules.expires != rules.expires {
             self.usage.touch(log.clock.now);
         }
@@ -169,7 +170,11 @@ impl Leader {
         if queue.has_room() && queue.head().is_some() || queue.is_selecting() {
             return;
         }
-        let excess = queue.take_excess(&self.rules);
+        let (max_length, max_bytes) = self.limits.current(&self.rules, log.queue_state(), queue.next_offset(), || {
+            let Counts { ready, unacked, .. } = queue.counts();
+            (ready + unacked, queue.body_bytes() + unacked * queue.mean_body_size())
+        });
+        let excess = queue.take_excess(max_length, max_bytes);
         self.bury(excess, Reason::MaxLength, log);
     }
 

@@ -119,7 +119,7 @@ impl Leading {
         }
         match self {
             Self::Queue(leader) => leader.message(from, message, log, cluster),
-            Self::Stream(stream) => stream.message(from, message, log, &cluster.settings.bare),
+            Self::Stream(stream) => stream.message(from, message, log, cluster.settings),
         }
     }
 

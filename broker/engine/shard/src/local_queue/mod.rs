@@ -450,7 +450,7 @@ impl LocalQueue {
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
         update.propose(turn.cluster.me, &self.rules, &turn.cluster.settings.bare, &mut log);
         if let Leading::Queue(leader) = leading {
-            leader.may_have_delivered(log.replica.next_offset());
+            leader.followed(&mut log);
         }
     }
 

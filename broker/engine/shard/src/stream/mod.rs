@@ -8,18 +8,20 @@
 //! - `fetches.rs` answers single reads; `serving.rs` delivers to consumers
 //! - `subscribers.rs` elects the single active consumers among those that fetch
 //! - `filter.rs` selects the messages that a reader gets
+//! - `late.rs` keeps the records of a former active site from superseding newer ones
 
 mod fetches;
 mod filter;
+mod late;
 mod searches;
 mod serving;
 mod subscribers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use warren_message::BareFormat;
+use warren_message::{BareFormat, Message};
 use warren_queue::stream::{Excess, Readers, Retention, Span};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{
@@ -35,6 +37,7 @@ use warren_selector::Selector;
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
 use crate::drains::Drains;
+use crate::exemption::Limits;
 use crate::leader::{Departed, Log, Senders, with_senders};
 use crate::named::NamedRequests;
 use crate::outbox::Outboxes;
@@ -43,6 +46,7 @@ use crate::settings::Settings;
 use crate::step::{Discard, Totals};
 use crate::{dedup_keys, standby};
 use fetches::Fetches;
+use late::{Late, Publish, is_late};
 use searches::{Searcher, Searches, Target};
 use subscribers::Subscribers;
 
@@ -56,6 +60,8 @@ pub(crate) struct Stream {
     inherited: Index,
     rules: Arc<Rules>,
     retention: Retention,
+    limits: Limits,
+    late: Option<Box<Late>>,
     /// Exists once the inherited log is committed.
     readers: Option<Readers<ConsumerKey>>,
     filters: FxHashMap<ConsumerKey, (Option<Box<StreamFilter>>, Option<Selector>)>,
@@ -108,6 +114,8 @@ impl Stream {
             inherited,
             rules: Arc::clone(rules),
             retention: Retention { max_bytes: rules.max_bytes, max_age },
+            limits: Limits::default(),
+            late: None,
             readers: None,
             filters: FxHashMap::default(),
             pages: Pages::default(),
@@ -163,6 +171,7 @@ impl Stream {
             || !self.waiting.is_empty()
             || !self.held_back.is_empty()
             || self.subscribers.is_waiting()
+            || self.late.is_some()
     }
 
     /// A link to a node broke. Over the next one, the node sends again where its readers are, and
@@ -200,25 +209,25 @@ impl Stream {
     }
 
     /// Handles a message that an entry node has sent to this epoch's leader.
-    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, bare: &BareFormat) {
+    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, settings: &Settings) {
         match message {
             ToLeader::Publish { session, floor, prev, messages } if self.rules.standby => {
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(standby::refusal()) });
             }
-            ToLeader::Publish { session, floor, prev, mut messages } => {
-                let senders = self.senders.take(&mut messages, log);
-                let terms = dedup_keys::asks(&self.rules).then(|| {
-                    let mut terms = Box::<Terms>::default();
-                    dedup_keys::terms(&self.rules, bare, &messages, &mut terms);
-                    terms
-                });
-                if session.kind == SessionKind::Restore
-                    && let Some(first) = senders.first().and_then(|sender| sender.origin)
-                {
-                    // Readers remember offsets, so a message gets its old one, unless later ones are taken.
-                    log.propose(Proposal::SkipTo(Offset(first.sequence - 1)));
+            ToLeader::Publish { session, floor, prev, messages } if session.kind == SessionKind::Restore => {
+                let is_late = self.rules.compaction.is_some() && messages.first().is_some_and(|(_, it)| is_late(it));
+                let publish = Publish { session, floor, prev, messages };
+                match is_late {
+                    true => self.hold_late(publish, log.replica, settings),
+                    false => self.restore(publish, BTreeSet::new(), log, &settings.bare),
                 }
-                let terms = with_senders(terms, senders);
+            }
+            ToLeader::Publish { session, floor, prev, mut messages } => {
+                if let Some(late) = &mut self.late {
+                    messages.iter().for_each(|(_, message)| late.add(message, settings));
+                }
+                let senders = self.senders.take(&mut messages, log);
+                let terms = with_senders(self.terms(&messages, &settings.bare), senders);
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
             ToLeader::EndSession { session } => {
@@ -233,6 +242,25 @@ impl Stream {
             message if self.readers.is_none() || !self.waiting.is_empty() => self.waiting.push_back((from, message)),
             message => self.take(from, message, log),
         }
+    }
+
+    /// The terms for new messages, if the stream deduplicates.
+    fn terms(&self, messages: &[(u64, Message)], bare: &BareFormat) -> Option<Box<Terms>> {
+        dedup_keys::asks(&self.rules).then(|| {
+            let mut terms = Box::<Terms>::default();
+            dedup_keys::terms(&self.rules, bare, messages, &mut terms);
+            terms
+        })
+    }
+
+    /// Proposes the messages of a restore, except for those at the `unwanted` positions.
+    fn restore(&mut self, publish: Publish, unwanted: BTreeSet<usize>, log: &mut Log<'_>, bare: &BareFormat) {
+        let Publish { session, floor, prev, mut messages } = publish;
+        let senders = self.senders.take(&mut messages, log);
+        let terms =
+            Terms { senders, unwanted, copies_stream: true, ..*self.terms(&messages, bare).unwrap_or_default() };
+        log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(Box::new(terms)) });
+        self.limits.exempt(log.replica.next_offset(), &self.rules, log);
     }
 
     fn take(&mut self, from: Process, message: ToLeader, log: &Log<'_>) {
@@ -356,6 +384,7 @@ impl Stream {
         self.grown |= !weights.is_empty();
         let Some(readers) = &mut self.readers else {
             if index >= self.inherited {
+                self.limits.inherit(queue_state);
                 self.readers = Some(Readers::new(settings.window, bounds(queue_state).stable.0));
             }
             return;
@@ -392,7 +421,10 @@ impl Stream {
         for (from, request, _) in self.counting.extract_if(.., |(.., awaited)| *awaited <= end) {
             self.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
         }
-        if !self.rules.standby {
+        if self.rules.standby {
+            self.limits.exempt_all(&self.rules, log);
+        } else {
+            self.resume_late(log, cluster.settings);
             self.retain(log, cluster);
         }
         for (consumer, standing) in self.subscribers.elect(cluster.now, cluster.live, cluster.settings.reattach_grace) {
@@ -434,9 +466,12 @@ impl Stream {
             }
             return;
         }
+        let size = || (0, log.replica.parts(Offset(from)).next().map_or(0, |(_, bytes, _)| bytes));
+        let (_, max_bytes) = self.limits.current(&self.rules, log.queue_state(), end.0, size);
+        let retention = Retention { max_bytes, ..self.retention };
         let parts = log.replica.parts(Offset(from)).take_while(|(first, ..)| *first < end);
         let spans = parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time });
-        let Some(Excess { keep_from: keep, too_large }) = self.retention.excess(cluster.wall, spans) else { return };
+        let Some(Excess { keep_from: keep, too_large }) = retention.excess(cluster.wall, spans) else { return };
         let from = from.max(self.kept_from);
         if from < keep {
             self.kept_from = keep;

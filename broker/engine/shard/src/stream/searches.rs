@@ -29,6 +29,8 @@ pub(super) enum Searcher {
     Fetch(FetchKey),
     /// The page is read for a fetch that is expected.
     ReadAhead,
+    /// The page is read for the keys that supersede late records.
+    Late,
 }
 
 /// The message that a search looks for: the first one with at least this value.

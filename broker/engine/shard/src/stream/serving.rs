@@ -96,6 +96,7 @@ impl Stream {
             }
             (Searcher::Fetch(key), _) => self.fetches.found(key, offset),
             (Searcher::ReadAhead, _) => {}
+            (Searcher::Late, _) => self.late.iter_mut().for_each(|late| late.found(offset)),
         });
         if let Some(page) = page {
             self.pages.insert(page, budget, settings);

@@ -1,6 +1,8 @@
 //! A stream with one replica, led by the only node: where readers begin, what gives them room, and
 //! how they read a log that is far larger than memory.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -479,17 +481,18 @@ fn fetches_progress_and_keep_no_page_beyond_the_shards_cache() {
     assert!(node.reads > reads);
 }
 
+const LAST_DIGIT: KeyFormat = KeyFormat {
+    keys: |message, visit| {
+        visit(0, message.body.last().map(std::slice::from_ref), false);
+        Ok(())
+    },
+    ..KeyFormat::NONE
+};
+
 /// A stream whose keys are the last digit of each offset.
 fn compacted(min_lag: u64) -> Node {
-    let keys = KeyFormat {
-        keys: |message, visit| {
-            visit(0, message.body.last().map(std::slice::from_ref), false);
-            Ok(())
-        },
-        ..KeyFormat::NONE
-    };
     let compaction = Some(KeyCompaction { tombstone_retention: 0, min_lag });
-    Node::new(Rules { compaction, ..Rules::default() }, Settings { keys, cleaner_delay: SECOND, ..small() })
+    Node::new(Rules { compaction, ..Rules::default() }, Settings { keys: LAST_DIGIT, cleaner_delay: SECOND, ..small() })
 }
 
 #[test]

@@ -80,11 +80,7 @@ impl warren_verification::LocalReplicas for Empty {
 }
 
 impl Replicas for Empty {
-    fn stream_contents(
-        &self,
-        _: QueueId,
-        _: u64,
-    ) -> BoxFuture<'_, Option<(Contents, warren_replication::stream_state::StreamState)>> {
+    fn snapshot(&self, _: warren_shard::standby::Query) -> BoxFuture<'_, Option<warren_shard::standby::Snapshot>> {
         Box::pin(async { None })
     }
 

@@ -196,7 +196,7 @@ impl Session {
         let publish = MqttPublish {
             exchange: &server.exchange,
             publication,
-            sender: Sender { origin, producer: None },
+            sender: Sender { origin, ..Sender::default() },
             is_repeat,
         };
         let result =

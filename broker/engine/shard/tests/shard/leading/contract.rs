@@ -116,7 +116,10 @@ fn sent_by(sender: Sender) -> Envelope {
 }
 
 fn produced(epoch: u64, sequence: u64) -> Envelope {
-    sent_by(Sender { producer: Some(Producer { name: "p".into(), epoch, sequence, allows_gaps: false }), origin: None })
+    sent_by(Sender {
+        producer: Some(Producer { name: "p".into(), epoch, sequence, allows_gaps: false }),
+        ..Sender::default()
+    })
 }
 
 fn store(name: &str, expected: Expected, offset: Option<u64>) -> NamedRequest {
@@ -259,7 +262,7 @@ fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
 fn a_message_with_a_known_origin_is_neither_stored_nor_counted() {
     let mut client = Client::new(Kind::Queue);
     let origin = |sequence| Some(Origin { queue: RemoteQueue::session(5), sequence, floor: 1 });
-    let moved = |sequence| sent_by(Sender { origin: origin(sequence), producer: None });
+    let moved = |sequence| sent_by(Sender { origin: origin(sequence), ..Sender::default() });
     assert_eq!([9, 4, 9].map(|sequence| client.publish(moved(sequence))), [Ok(Some(0)), Ok(Some(1)), Ok(None)]);
     assert_eq!(client.node.status().totals.published, 2);
     assert!(delivered(&client.consume(0, None)).iter().all(|(_, it)| it.envelope == Envelope::default().encode()));

@@ -2,6 +2,7 @@
 //! make room, come first, or are dropped.
 
 mod consumers;
+mod copies;
 mod groups;
 mod messages;
 mod publishes;

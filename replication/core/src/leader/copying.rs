@@ -1,0 +1,112 @@
+//! Appends the messages that a restore or a standby site copies from another stream. Readers remember offsets and search
+//! by time, so a message keeps both, unless the log already has later ones.
+
+use bytes::Bytes;
+use warren_message::{Message, Sender};
+
+use super::Leader;
+use crate::record::{self, Edit};
+use crate::replica_state::ReplicaState;
+use crate::step::{Action, Terms};
+use crate::types::{Moment, Offset, Session};
+
+/// How far the time of a copied message may be ahead of this node's clock, in milliseconds. All later entries inherit it.
+const MAX_CLOCK_SKEW: u64 = 60_000;
+
+/// The offset of a message in the original stream.
+fn offset_of(sender: &Sender) -> Option<u64> {
+    sender.origin?.sequence.checked_sub(1)
+}
+
+fn time_of(sender: &Sender) -> Option<u64> {
+    sender.history.as_ref().map(|history| history.time)
+}
+
+/// Makes an entry with placeholders a compacted entry (§3), which has their offsets and no rows for them.
+pub(super) fn without_placeholders(entry: Bytes, messages: &[Message]) -> Bytes {
+    if !messages.iter().any(Message::is_placeholder) {
+        return entry;
+    }
+    let edit = |_, message: &Message| if message.is_placeholder() { Edit::Remove } else { Edit::Keep };
+    // The entry has just been encoded, so it can be read.
+    record::edit(&entry, edit).ok().flatten().unwrap_or(entry)
+}
+
+impl Leader {
+    /// Publishes the messages in runs that have consecutive offsets and one time. Each run with a time is an entry.
+    pub(super) fn publish_copies(
+        &mut self,
+        (session, floor, mut prev): (Session, u64, u64),
+        messages: Vec<(u64, Message)>,
+        mut terms: Terms,
+        (state, now): (&mut ReplicaState, Moment),
+        out: &mut Vec<Action>,
+    ) {
+        let highest = self.appended.enter(session, floor).highest();
+        if prev > highest {
+            // An earlier publish is missing, and must find its offsets free.
+            return self.publish((session, floor, prev), messages, terms, state, out);
+        }
+        terms.senders.resize_with(messages.len(), Sender::default);
+        terms.keys.resize_with(messages.len(), Vec::new);
+        let mut rest = messages.into_iter().zip(terms.senders).zip(terms.keys).enumerate().peekable();
+        while let Some((_, ((_, first), _))) = rest.peek() {
+            let (start, time) = (offset_of(first), time_of(first));
+            self.skip_to(Offset(start.unwrap_or(0)), state, now, out);
+            let keeps_offsets = start == Some(self.next_offset(state).0);
+            let (mut run, mut end, mut last) = (Vec::new(), start, prev);
+            let mut of_run = Terms { most_keys: terms.most_keys, ..Terms::default() };
+            while let Some((nth, (((sequence, message), sender), keys))) =
+                rest.next_if(|(_, ((_, sender), _))| (offset_of(sender), time_of(sender)) == (end, time))
+            {
+                // At other offsets, a placeholder would only push the messages after it further away from theirs.
+                let is_unwanted = terms.unwanted.contains(&nth) || message.is_placeholder() && !keeps_offsets;
+                (end, last) = (end.map(|end| end + message.span()), sequence + (message.span() - 1));
+                of_run.senders.push(sender);
+                of_run.keys.push(keys);
+                run.push((sequence, message));
+                if is_unwanted {
+                    of_run.unwanted.insert(run.len() - 1);
+                    break;
+                }
+            }
+            if time.is_some() && self.builder.offsets > 0 {
+                self.append(state, now, out);
+            }
+            self.publish((session, floor, std::mem::replace(&mut prev, last)), run, of_run, state, out);
+            if time.is_some() && self.builder.offsets > 0 {
+                // The first entry then notes the highest timestamp, which the times of later entries would overstate.
+                self.max_timestamp.get_or_insert(if state.log.marks().marks.is_empty() { 0 } else { state.log.time() });
+                self.builder.copied_time = time;
+                self.append(state, now, out);
+            }
+        }
+    }
+
+    /// The next message gets at least this offset.
+    pub(super) fn skip_to(&mut self, offset: Offset, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
+        if offset > self.next_offset(state) {
+            // The messages of an entry have consecutive offsets.
+            if self.builder.offsets > 0 {
+                self.append(state, now, out);
+            }
+            state.log.skip_to(offset);
+        }
+    }
+
+    /// The time of the next entry, which has this many offsets. Expiry and searches are based on it, so it never goes back
+    /// (§3). An entry with copied messages may only be earlier than preceding entries that have no messages.
+    pub(super) fn entry_time(&mut self, copied_time: Option<u64>, offsets: u64, state: &ReplicaState) -> u64 {
+        let time = match copied_time {
+            None => state.wall.max(state.log.time()),
+            Some(time) => {
+                let inherited = state.log.marks().marks.back().map_or(0, |mark| mark.time);
+                time.min(state.wall.saturating_add(MAX_CLOCK_SKEW)).max(inherited).max(self.message_time)
+            }
+        };
+        if offsets > 0 {
+            self.message_time = time;
+        }
+        time
+    }
+}
