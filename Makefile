@@ -15,7 +15,7 @@ DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
 SUITES := rust doctests lint spring pika-queues pika-failover page pika-links packages authorization delivery \
-	authentication drop-in drill conformance-recorded ctl manual kafka stream mqtt stomp amqp10 conversions clients fuzz alerts
+	authentication drop-in drill conformance-recorded ctl manual kafka stream mqtt stomp amqp10 conversions modes clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
 
@@ -28,7 +28,7 @@ BOUND ?= large
 DRILLS ?= all
 QUEUES ?= 2000
 SEED ?= 1
-FROM ?= 8e1274b
+FROM ?= 1ce3825
 DEB ?= $(CARGO_TARGET_DIR)/debian
 
 .PHONY: help
@@ -284,6 +284,11 @@ stomp-recording: ## Record the STOMP plugins of RabbitMQ 4.2 again (needs microm
 conversions: build ## Publish with each protocol, consume with each, and compare with docs/conversions.md
 	@for what in python proton; do deploy/prerequisites.sh $$what; done
 	tests/conversions/run.sh "$(WARREN)"
+
+.PHONY: modes
+modes: build ## Test every feature in every mode, every change of mode, and links under faults
+	@for what in python proton; do deploy/prerequisites.sh $$what; done
+	tests/modes/run.sh "$(WARREN)"
 
 .PHONY: clients
 clients: build ## Test third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools

@@ -125,6 +125,7 @@ fn policy(mode: Option<Mode>) -> Policy {
         consumer_timeout: None,
         delayed_retry: Default::default(),
         keeps_dead_letters: false,
+        allows_single_copy: false,
         distribution: Default::default(),
         trace: false,
         prepared: None,

@@ -364,7 +364,7 @@ async fn serve(
     let link_supervisor = tokio::spawn(warren_links::supervise(
         Arc::clone(&node.remote),
         membership.clone(),
-        config.cluster.name.clone(),
+        warren_links::Cluster { name: config.cluster.name.clone(), mqtt_exchange: config.mqtt.exchange.clone() },
         node.backends.clone(),
         connector.clone(),
         shards.clone(),

@@ -51,6 +51,22 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
         dead_letter.at_least_once = state.policies().keeps_dead_letters(queue);
     }
+    if queue.is_link_buffer() {
+        // Only a link that reconnects returns messages, and they must keep their order.
+        let Rules { standby, format_3, format_4, .. } = common;
+        let (traced, max_returns_in_place) = (state.policies().traces(queue), None);
+        let partition = partition(state, id);
+        return Arc::new(Rules {
+            is_link_buffer: true,
+            standby,
+            format_3,
+            format_4,
+            traced,
+            max_returns_in_place,
+            partition,
+            ..rules
+        });
+    }
     Arc::new(Rules {
         once: once.collect(),
         format_3: common.format_3,
@@ -143,6 +159,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         reschedules: false,
         format_3: false,
         format_4: false,
+        is_link_buffer: false,
     }
 }
 

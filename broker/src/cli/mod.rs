@@ -137,7 +137,7 @@ enum Command {
     Doctor(doctor::Args),
     /// Rebuild a cluster from one node's data after a majority of the nodes is permanently lost.
     Recover(recover::Args),
-    /// List the messages that were set aside after an unclean takeover.
+    /// List the messages that were set aside after an unclean takeover or a suspected loss.
     Salvage(salvage::Args),
     /// Measure throughput and latency of any AMQP 0-9-1, AMQP 1.0, STOMP or MQTT broker.
     Bench(Box<bench::Args>),

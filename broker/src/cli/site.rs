@@ -149,7 +149,11 @@ fn status(view: SitesView) -> Result<(), CliError> {
                 format!("{:.0}", out.rate),
                 out.lag.to_string(),
                 "-".to_owned(),
-                String::new(),
+                if out.dropped > 0 {
+                    format!("its limits have dropped {} messages", out.dropped)
+                } else {
+                    String::new()
+                },
             ]);
         }
     }

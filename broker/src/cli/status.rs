@@ -149,7 +149,7 @@ pub(super) fn show(view: ClusterView) -> Result<(), CliError> {
         )?;
         view.unowned_links.iter().try_for_each(|link| output::say(&format!("  {link}")))?;
     }
-    Ok(())
+    view.mode_conflicts.iter().try_for_each(|conflict| output::say(conflict))
 }
 
 fn row(node: NodeRow) -> [String; 9] {

@@ -235,7 +235,11 @@ impl Client {
         self.answer(channel).await
     }
 
-    async fn answer(&mut self, channel: u16) -> Result<Method, ClientError> {
+    /// Waits for the next method on a channel, such as the answer to a request that was added to [`Client::out`].
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn answer(&mut self, channel: u16) -> Result<Method, ClientError> {
         socket::reply(self, self.timeout, |client| {
             while let Some(frame) = client.next_frame()? {
                 match frame.payload {
@@ -275,6 +279,11 @@ impl Client {
     /// Resets the heartbeat timeout. Call it while reading is paused, since silence means nothing then.
     pub fn pass_over_silence(&mut self) {
         self.socket.pass_over_silence();
+    }
+
+    /// Accepts frames of up to this many bytes. Brokers exceed the negotiated size, because they cannot split a header.
+    pub fn accept_frames_up_to(&mut self, bytes: u32) {
+        self.reader.set_frame_max(bytes);
     }
 
     /// The negotiated maximum frame size.

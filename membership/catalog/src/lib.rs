@@ -20,6 +20,7 @@
 //! - `parameters.rs`: runtime parameters of shovels, federation, …
 //! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`:
 //!   finds the policies of a queue fast among thousands; `policy_change.rs`: changes of single policies
+//! - `links.rs`: the buffers and taps of other clusters' links, and objects that cannot have links
 //! - `reconfigure.rs`: moves a queue to the replicas that its plan wants
 //! - `balance`: rebalancing, decommissioning, and rebuilding the replicas of lost nodes
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
@@ -51,6 +52,7 @@ pub mod history;
 mod invariants;
 pub mod kinds;
 pub mod limits;
+pub mod links;
 pub mod mqtt;
 mod node_names;
 pub mod nodes;

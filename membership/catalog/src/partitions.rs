@@ -154,7 +154,9 @@ impl State {
     /// # Errors
     /// The queue cannot be partitioned further.
     pub fn requested_partitions(&self, id: QueueId) -> Result<Option<u16>, Obstacle> {
-        let Some(queue) = self.queue(id).filter(|_| self.distributes_messages()) else { return Ok(None) };
+        let is_partitionable =
+            |queue: &&Queue| self.distributes_messages() && !self.is_spared(&queue.name, &queue.arguments);
+        let Some(queue) = self.queue(id).filter(is_partitionable) else { return Ok(None) };
         let count = self.partitioning(id).count;
         let wanted = self.policies.distribution(queue).partitions.map(|wanted| wanted as u16);
         let Some(wanted) = wanted.filter(|wanted| *wanted > count && !standby::is_passive(self)) else {
@@ -173,6 +175,11 @@ impl State {
     pub fn conflict_with_partitions(&self, id: QueueId) -> Option<Obstacle> {
         let queue = self.queue(id).filter(|_| self.partitioning(id).count > 1)?;
         self.check_partitionable(&queue.vhost, &queue.name, &queue.arguments, true).err()
+    }
+
+    /// A link's buffer is never partitioned, because its messages must keep their order.
+    fn is_spared(&self, name: &str, arguments: &Arguments) -> bool {
+        self.serves_links() && crate::links::buffered_exchange(name, arguments).is_some()
     }
 
     fn check_partitionable(&self, vhost: &str, name: &str, with: &Arguments, is_lasting: bool) -> Result<(), Obstacle> {
@@ -203,6 +210,9 @@ impl State {
     /// not because of a policy.
     pub(super) fn first_partitions(&self, declare: &DeclareQueue) -> Result<u16, Refusal> {
         let DeclareQueue { vhost, name, arguments, .. } = declare;
+        if self.is_spared(name, arguments) {
+            return Ok(1);
+        }
         let wanted = self.policies.distribution_for(vhost, name, arguments).partitions.unwrap_or(1) as u16;
         if wanted == 1 || !self.distributes_messages() || standby::is_passive(self) {
             return Ok(1);

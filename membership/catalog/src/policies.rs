@@ -13,6 +13,7 @@ use warren_replication::types::{NodeId, Process, QueueId};
 use super::State;
 use super::arguments;
 use super::command::{Change, DeclareQueue, Outcome};
+use super::links;
 use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::queues::Queue;
@@ -97,7 +98,7 @@ impl Policies {
     /// The link that its policy gives a queue.
     #[must_use]
     pub fn queue_link(&self, queue: &Queue) -> Option<&Link> {
-        self.matching(&queue.vhost, &queue.name, queue.kind()).next()?.link.as_ref()
+        self.matching(&queue.vhost, &queue.name, queue.kind()).next()?.link.as_ref().filter(|_| queue.may_have_link())
     }
 
     /// For how many milliseconds a stream keeps messages, if its policy limits that.
@@ -189,13 +190,13 @@ impl State {
     pub(super) fn first_plan(&self, declare: &DeclareQueue) -> Arc<Plan> {
         let DeclareQueue { vhost, name, durable, exclusive, arguments, .. } = declare;
         let size = arguments::group_size(arguments).filter(|_| self.has_group_sizes());
-        Arc::new(plan(&self.policies, vhost, name, *durable, *exclusive, arguments, size))
+        Arc::new(plan(&self.policies, self.version, (vhost, name), *durable, *exclusive, arguments, size))
     }
 
     /// The plan that a queue would have under other policies.
     #[must_use]
     pub fn plan_under(policies: &Policies, queue: &Queue) -> Plan {
-        next_plan(policies, queue, true)
+        next_plan(policies, queue, true, super::VERSION)
     }
 
     pub(super) fn apply_policies(
@@ -311,7 +312,7 @@ impl State {
     /// the other replicas leave step by step (§6.6).
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queue(id) else { return };
-        let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes()));
+        let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes(), self.version));
         let target = self.next_target(id, queue, &plan);
         let local = self.home(queue, &plan);
         let same = plan == queue.plan && target == queue.target && local == queue.local;
@@ -371,19 +372,27 @@ impl State {
 
 /// The plan of an existing queue. It keeps its initial group size, but never returns to it: queues from
 /// before version 8 must not lose replicas because of an argument that had no effect then.
-fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool) -> Plan {
+fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool, version: u32) -> Plan {
     let is_in_effect =
         |size: &u32| has_group_sizes && queue.plan.placement == Placement::Mirrored(Replicas::Count(*size));
     let size = arguments::group_size(&queue.arguments).filter(is_in_effect);
-    plan(policies, &queue.vhost, &queue.name, queue.durable, queue.exclusive.is_some(), &queue.arguments, size)
+    plan(
+        policies,
+        version,
+        (&queue.vhost, &queue.name),
+        queue.durable,
+        queue.exclusive.is_some(),
+        &queue.arguments,
+        size,
+    )
 }
 
 /// The plan that policies give a queue, adjusted to the queue's arguments. `group_size` applies unless
-/// a policy has a replication mode.
+/// a policy has a replication mode. All nodes must compute the same plan, so it depends on the catalog's `version`.
 fn plan(
     policies: &Policies,
-    vhost: &str,
-    name: &str,
+    version: u32,
+    (vhost, name): (&str, &str),
     durable: bool,
     exclusive: bool,
     arguments: &Arguments,
@@ -404,8 +413,16 @@ fn plan(
         // An exclusive queue stays on its connection's node, but limits apply to it.
         plan = Plan { limits: plan.limits, ..Plan::unnamed(false) };
     }
-    if arguments::is_quorum(arguments) || streams::is_stream(arguments) {
+    let policy = || policies.matching(vhost, name, kind).next();
+    if (arguments::is_quorum(arguments) || streams::is_stream(arguments))
+        && !(version >= 9 && policy().is_some_and(Policy::decides_min_in_sync))
+    {
         plan.min_in_sync = MinInSync::Majority;
+    }
+    if let Some(exchange) = links::buffered_exchange(name, arguments).filter(|_| version >= 9) {
+        let [own, operators] = [policy(), policies.operators(vhost, name, kind)]
+            .map(|policy| policy.map(|policy| links::buffer_limits(policy, exchange)).unwrap_or_default());
+        plan.limits = own.under(&operators);
     }
     match arguments::client_local(arguments) {
         Some(true) if !matches!(plan.leaders, Leaders::First | Leaders::Primary) => {

@@ -22,7 +22,8 @@ use super::unclean::Takeover;
 /// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
 /// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
 /// message groups and partitions, moves of replicas between nodes, patterns in PCRE syntax, commands for
-/// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4.
+/// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4,
+/// conditional commands, taps, separate limits for the buffers of links, and `min-in-sync` for quorum queues and streams.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -122,6 +123,12 @@ impl State {
         self.version >= 9
     }
 
+    /// Whether every node routes to [taps](crate::links) and delivers messages to links in their stored form.
+    #[must_use]
+    pub const fn serves_links(&self) -> bool {
+        self.version >= 9
+    }
+
     /// Whether the prefix `rabbit@` is optional in the node lists of policies.
     pub(super) const fn resolves_listed_nodes(&self) -> bool {
         self.version >= 8
@@ -148,6 +155,9 @@ impl State {
             let may_have_orphans = self.version > 0 && !self.deletes_policies_with_vhost();
             let reaches_eight = self.version < 8 && to >= 8;
             let changes_format = reaches_eight || (self.version < 9 && to >= 9);
+            if self.version < 9 && to >= 9 {
+                self.remove_unchecked_taps();
+            }
             self.version = to;
             if may_have_orphans && self.deletes_policies_with_vhost() {
                 self.remove_orphaned_policies(changes);

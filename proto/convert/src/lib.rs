@@ -14,6 +14,7 @@ pub mod mqtt;
 mod original;
 pub mod select;
 pub mod stomp;
+pub mod stored;
 mod stream;
 
 pub use original::Original;

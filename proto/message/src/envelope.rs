@@ -93,7 +93,7 @@ pub struct Sender {
     pub origin: Option<Origin>,
     /// The position in a named producer's sequence.
     pub producer: Option<Producer>,
-    /// Set if a restore or a standby site copies the message from the queue that `origin` names.
+    /// Set if a restore or a standby site copies the message from another queue, or a link moves it from there.
     pub history: Option<Box<History>>,
 }
 

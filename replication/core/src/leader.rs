@@ -63,6 +63,10 @@ pub(crate) struct Leader {
 
 /// How many low bits of a reservation's number count within the epoch. The epoch is above them.
 const RESERVATIONS: u32 = 40;
+/// For [`Proposal::NumberByTime`]: the numbers that one millisecond provides, and the milliseconds that an epoch counts as.
+const RESERVATIONS_PER_MILLI: u64 = 1 << 21;
+const OFFSETS_PER_MILLI: u64 = 1 << 11;
+const EPOCH_MILLIS: u64 = 100;
 
 /// An entry is written when it has this many offsets. Batches can reach that with few bytes.
 const MAX_OFFSETS: u64 = 1 << 20;
@@ -223,6 +227,16 @@ impl Leader {
                 }
             }
             Proposal::SkipTo(offset) => self.skip_to(offset, state, now, out),
+            Proposal::NumberByTime { offsets } => {
+                // The log's time never goes back, and the epoch separates leaders that begin in the same millisecond.
+                let time = state.wall.max(state.log.time()).saturating_add(state.known.0.saturating_mul(EPOCH_MILLIS));
+                self.next_reservation = self.next_reservation.max(time.saturating_mul(RESERVATIONS_PER_MILLI));
+                if offsets {
+                    self.skip_to(Offset(state.wall.saturating_mul(OFFSETS_PER_MILLI)), state, now, out);
+                    // The gap must be committed even if no message follows.
+                    self.builder.watermark(Offset(0));
+                }
+            }
         }
         if self.builder.offsets >= MAX_OFFSETS {
             self.append(state, now, out);

@@ -128,11 +128,13 @@ mod tests {
 
     use super::*;
     use crate::record::{Entry, Record};
-    use crate::types::{Boot, Incarnation, NodeId, Process, Session};
+    use crate::types::{Boot, Incarnation, Index, NodeId, Process, Session};
 
     fn apply(state: &mut QueueState, messages: u32, records: Vec<Record>) {
         let (position, first_offset) = (Position::default(), state.next_offset());
-        state.apply(&Entry { position, first_offset, time: 100, messages, expiring: false, records }, None);
+        let entry =
+            Entry { position, first_offset, time: 100, messages, expiring: false, committed: Index(0), records };
+        state.apply(&entry, None);
     }
 
     /// Six messages, of which the last was refused and is kept for dead-lettering.

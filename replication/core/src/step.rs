@@ -122,6 +122,12 @@ pub enum Proposal {
     EndOrigin(RemoteQueue),
     /// The next message gets at least this offset. Nothing of it is in the log before that message is.
     SkipTo(Offset),
+    /// Raises the numbers by which other sites recognize messages to values that grow with the time (§4.8). A cluster that
+    /// was restored from a copy of its disks then reuses none of them. It is proposed when an epoch begins.
+    NumberByTime {
+        /// Whether offsets are raised too, and not only the numbers of reservations.
+        offsets: bool,
+    },
     /// Records a decision for the next leader.
     Note(Note),
     /// Sets the expiry times of deduplication keys that were copied from another queue.

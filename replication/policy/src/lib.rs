@@ -73,6 +73,8 @@ pub struct Policy {
     pub delayed_retry: DelayedRetry,
     /// `dead-letter-strategy` is `at-least-once`.
     pub keeps_dead_letters: bool,
+    /// Whether it sets `mirror.min-in-sync = 1` itself. RabbitMQ's `ha-mode` implies the same value, but only for classic queues.
+    pub allows_single_copy: bool,
     /// Message groups and partitions.
     pub distribution: Distribution,
 }
@@ -389,6 +391,16 @@ impl Policy {
                 synchronization: settings.synchronization,
                 ..plan
             },
+        }
+    }
+
+    /// Whether its `min-in-sync` also applies to quorum queues and streams, which otherwise need a majority.
+    #[must_use]
+    pub fn decides_min_in_sync(&self) -> bool {
+        match &self.mode {
+            Some(Mode::Mirror(mirror)) => self.allows_single_copy || mirror.min_in_sync != MinInSync::Count(1),
+            Some(Mode::PrimaryBackup(_)) => true,
+            None => false,
         }
     }
 

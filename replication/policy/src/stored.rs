@@ -47,6 +47,8 @@ enum Further {
     KeepsDeadLetters,
     /// Since version 8 of the catalog.
     Distribution(Distribution),
+    /// Since version 9 of the catalog.
+    AllowsSingleCopy,
 }
 
 impl From<Policy> for Stored {
@@ -60,6 +62,7 @@ impl From<Policy> for Stored {
             (!policy.delayed_retry.is_empty()).then_some(Further::DelayedRetry(policy.delayed_retry)),
             policy.keeps_dead_letters.then_some(Further::KeepsDeadLetters),
             (!policy.distribution.is_empty()).then_some(Further::Distribution(policy.distribution)),
+            policy.allows_single_copy.then_some(Further::AllowsSingleCopy),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -112,6 +115,7 @@ impl From<Stored> for Policy {
             prepared: None,
             delayed_retry: DelayedRetry::default(),
             keeps_dead_letters: false,
+            allows_single_copy: false,
             distribution: Distribution::default(),
         };
         for setting in further {
@@ -123,6 +127,7 @@ impl From<Stored> for Policy {
                 Further::Prepared(prepared) => policy.prepared = Some(prepared),
                 Further::DelayedRetry(pauses) => policy.delayed_retry = pauses,
                 Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
+                Further::AllowsSingleCopy => policy.allows_single_copy = true,
                 Further::Distribution(distribution) => policy.distribution = distribution,
             }
         }
@@ -135,7 +140,11 @@ impl Policy {
     /// them would reject a working policy file during an upgrade.
     #[must_use]
     pub fn for_version(self, version: u32) -> Self {
-        Self { keeps_dead_letters: self.keeps_dead_letters && version >= 8, ..self }
+        Self {
+            keeps_dead_letters: self.keeps_dead_letters && version >= 8,
+            allows_single_copy: self.allows_single_copy && version >= 9,
+            ..self
+        }
     }
 
     /// The catalog version that a node needs in order to read this policy.
@@ -143,6 +152,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
+            _ if self.allows_single_copy => 9,
             _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,
             _ if self.trace || self.prepared.is_some() => 3,

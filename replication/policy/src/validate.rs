@@ -125,7 +125,10 @@ impl TryFrom<PolicySource> for Policy {
         if says_nothing && meaning == Meaning::default() {
             return invalid("mode", "is missing: a policy needs a `mode`, `limits`, or a `definition`");
         }
+        let is_single =
+            matches!(&meaning.mode, Some(Mode::Mirror(mirror)) if mirror.min_in_sync == MinInSync::Count(1));
         Ok(Self {
+            allows_single_copy: is_single && !has_definition && !source.operator,
             name: source.name,
             vhost: source.vhost,
             pattern: source.pattern,

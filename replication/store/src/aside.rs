@@ -1,4 +1,4 @@
-//! Saves entries that an unclean election left behind (§5.2) to files for the operator, since they
+//! Saves entries that the leader lacks (§5.2) to files for the operator before they are dropped, since they
 //! may contain confirmed messages that nobody else has.
 //!
 //! A file is a sequence of encoded entries, each after its length (u32, little endian). It is on
@@ -61,8 +61,7 @@ impl Aside {
             file = %path.display(),
             entries = self.entries,
             messages = self.messages,
-            "set aside the part of a queue's log that an unclean election discarded (`warren salvage FILE` \
-             lists its messages)"
+            "set aside the part of a queue's log that its leader lacks (`warren salvage FILE` lists its messages)"
         );
         Ok(())
     }

@@ -96,7 +96,7 @@ impl World {
         // A mirror that doubts a restarted leader may be cut off before it is elected (§5.2).
         let is_expected =
             |alarm: &str| rots && alarm.ends_with("replica is damaged") || alarm.contains("possibly committed");
-        for (queue, alarm) in alarms.into_iter().filter(|(_, alarm)| !is_expected(alarm)) {
+        for (queue, _, alarm) in alarms.into_iter().filter(|(.., alarm)| !is_expected(alarm)) {
             self.oracle.fail(|| format!("{queue:?} at {process:?}: {alarm}"));
         }
         // This comes first, as these writes may release what was committed.

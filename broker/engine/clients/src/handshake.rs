@@ -106,8 +106,8 @@ impl Handshake {
     }
 
     /// Begins the handshake with one of the node's own links. The link needs no login because its socket pair is
-    /// private, and it has the permissions of `owner`. With `brings_origins`, each of its publishes identifies the
-    /// message of another site that it copies.
+    /// private, and it has the permissions of `owner`. With `brings_origins`, each of its publishes is a message of another
+    /// cluster in its stored form, with its origin.
     #[must_use]
     pub fn for_link(clients: Arc<Clients>, owner: Principal, brings_origins: bool, stop: CancellationToken) -> Self {
         let kind = if brings_origins { SessionKind::SiteLink } else { SessionKind::Client };

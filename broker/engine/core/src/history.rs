@@ -56,8 +56,11 @@ struct Replay {
 }
 
 impl Replay {
-    /// `None` if the source has no history.
+    /// `None` if the source has no history, or if a link binds: it does that again whenever it connects.
     fn of(broker: &Arc<dyn Broker>, bind: &Bind) -> Option<Self> {
+        if bind.arguments.contains_key(warren_catalog::links::BOUND_FROM) {
+            return None;
+        }
         let catalog = broker.catalog();
         let source = catalog.exchange(&bind.vhost, &bind.exchange).ok()?;
         let (stream, length) = (source.history()?, history::length(&source.arguments));

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use warren_amqp::FieldTable;
 use warren_amqp::uri::Uri;
 use warren_catalog::{ParameterKey, Queue, State};
 use warren_policy::{Link, Scope, Sites};
+pub use warren_queue::ONLY_RESERVED;
 
 /// The argument that names a site. On a link queue it is the site that its messages are for; on a
 /// consumer, the site whose link it is.
@@ -17,6 +19,14 @@ const DRAIN: &str = "site-drain";
 const LOST: &str = "site-lost";
 /// The server property that indicates whether this site is drained.
 pub const DRAINED: &str = "site_drained";
+/// The server property that indicates whether all nodes support taps, stored messages and [`ONLY_RESERVED`].
+pub const SERVES_LINKS: &str = "site_links";
+
+/// Whether a broker with these server properties has [`SERVES_LINKS`].
+#[must_use]
+pub fn supports_links(server: &FieldTable) -> bool {
+    server.get(SERVES_LINKS).is_some_and(|value| value.as_bool() == Some(true))
+}
 
 /// The site that a queue's messages are for, if it is a link queue.
 #[must_use]

@@ -77,7 +77,9 @@ pub fn with_default_type(catalog: &State, mut declare: DeclareQueue) -> DeclareQ
     let lasts = declare.durable && !declare.exclusive && !declare.auto_delete;
     if lasts && !declare.arguments.contains_key(QUEUE_TYPE) {
         let kind = Metadata::of(catalog, &declare.vhost).default_queue_type;
-        if let Some(kind) = kind.filter(|kind| kind != "classic") {
+        // A link acknowledges the messages of its buffer, which a stream would keep.
+        let is_buffer = warren_catalog::links::buffered_exchange(&declare.name, &declare.arguments).is_some();
+        if let Some(kind) = kind.filter(|kind| kind != "classic" && !(is_buffer && kind == "stream")) {
             let arguments: &mut Arguments = &mut declare.arguments;
             arguments.insert(QUEUE_TYPE.to_owned(), Value::text(&kind));
         }

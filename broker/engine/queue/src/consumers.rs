@@ -17,6 +17,9 @@ use crate::rules::Rules;
 use crate::selections::SelectionId;
 use rotation::{Rotation, Selective};
 
+/// The priority of a link that takes only the messages that are already reserved for its site.
+pub const ONLY_RESERVED: i32 = i32::MIN;
+
 /// A consumer's options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
@@ -350,12 +353,12 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.links.get(site as usize)?.line.front()
     }
 
-    /// How many more messages the links of this site may be given now.
+    /// How many more messages may be reserved for the links of this site now.
     pub(crate) fn room_of(&self, site: u32) -> u64 {
         let Some(links) = self.links.get(site as usize) else { return 0 };
         let room = |slot: u32| {
             let holder = self.get(slot)?;
-            let consumer = holder.consumer.as_ref()?;
+            let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.priority != ONLY_RESERVED)?;
             let window = self.window.messages - consumer.unwritten.len().min(self.window.messages);
             Some(window.min(consumer.limit().saturating_sub(holder.held) as usize) as u64)
         };

@@ -25,7 +25,7 @@ mod sizes;
 pub mod stream;
 mod timetable;
 
-pub use consumers::{ExclusiveUse, Options, Window};
+pub use consumers::{ExclusiveUse, ONLY_RESERVED, Options, Window};
 pub use groups::Membership;
 pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation};
 pub use retry::Retry;

@@ -75,6 +75,8 @@ pub struct Rules {
     /// All nodes can read storage format 3: envelopes, and the notes in which a leader records decisions for
     /// its successor.
     pub format_3: bool,
+    /// The queue buffers messages for a link of another cluster, which recognizes them by their offsets.
+    pub is_link_buffer: bool,
     /// All nodes can read storage format 4.
     pub format_4: bool,
     /// The queue belongs to a standby site. It refuses publishes, and nothing expires, moves on or is

@@ -14,7 +14,7 @@ use warren_broker::operations::{Access, OperationError};
 use warren_catalog::{State, Verb};
 use warren_convert::amqp091::notify;
 
-use super::plan::{From, LinkPlan, QueuePlan, To};
+use super::plan::{Federated, From, LinkPlan, QueuePlan, To};
 
 /// Compares the plans with their owners' permissions.
 pub(super) struct Reviewer {
@@ -83,7 +83,7 @@ pub(super) fn check(plan: &LinkPlan, catalog: &State, owner: &Principal) -> Resu
                     access.check_topic(catalog, Verb::Read, name, key)?;
                 }
             }
-            From::Federated { exchange, queue, .. } => {
+            From::Federated(Federated { exchange, queue, .. }) => {
                 access.check(catalog, Verb::Read, &access.exchange(exchange))?;
                 access.check(catalog, Verb::Read, &access.queue(&queue.name))?;
                 check_declare(catalog, &access, queue)?;

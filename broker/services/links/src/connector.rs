@@ -51,8 +51,8 @@ impl Connector {
         Self { owner: owner.clone(), ..self.clone() }
     }
 
-    /// For links that publish here what another site has, and state each message's origin there.
-    /// The broker accepts origins from such links only.
+    /// For links that publish the messages of another cluster here in their stored form, each with its origin. The broker
+    /// accepts that from such links only.
     #[must_use]
     pub fn bringing_origins(&self) -> Self {
         Self { origins: true, ..self.clone() }

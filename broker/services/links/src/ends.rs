@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, ShortStr, Value};
-use warren_amqp_client::{ClientError, Connection, Uri};
+use warren_amqp_client::{Client, ClientError, Connection, Uri};
 
 use super::connector::Connector;
 use super::error::LinkError;
@@ -28,6 +28,8 @@ pub(super) struct Delivery {
     pub(super) routing_key: ShortStr,
     /// Whether `properties` and `body` together are the sections of an AMQP 1.0 message.
     pub(super) is_amqp10: bool,
+    /// Whether they carry a message in its stored form (`warren_convert::stored`).
+    pub(super) is_stored: bool,
     pub(super) properties: Bytes,
     pub(super) body: Bytes,
     /// Its offset, if a stream is read from a given offset.
@@ -46,6 +48,7 @@ impl Delivery {
             tag: self.tag,
             redelivered: self.redelivered,
             is_amqp10: self.is_amqp10,
+            is_stored: self.is_stored,
             exchange: self.exchange.detached(),
             routing_key: self.routing_key.detached(),
             properties: Bytes::copy_from_slice(&self.properties),
@@ -91,6 +94,9 @@ pub(super) trait Source: Send {
 
     fn is_consuming(&self) -> bool;
 
+    /// Starts with a new prefetch window. The messages that were delivered stay unacknowledged.
+    fn renew(&mut self) {}
+
     /// The next message among the frames that were read.
     fn next(&mut self) -> Result<Option<Delivery>, LinkError>;
 
@@ -132,6 +138,17 @@ fn nth_uri<'a>(uris: &'a [Uri], attempt: usize, end: &'static str) -> Result<&'a
     uris.get(attempt % uris.len().max(1)).ok_or(LinkError::NoUri(end))
 }
 
+/// The source's URI for an attempt, with the credentials of a site.
+pub(super) fn source_uri(plan: &LinkPlan, attempt: usize) -> Result<Uri, LinkError> {
+    let uri = nth_uri(&plan.source.uris, attempt, "source")?;
+    plan.source.site.as_ref().map_or_else(|| Ok(uri.clone()), |site| site.complete(uri))
+}
+
+/// The name that a broker reports for its cluster.
+pub(super) fn cluster_name(client: &Client) -> String {
+    client.server_properties().get("cluster_name").as_ref().and_then(Value::as_str).unwrap_or_default().to_owned()
+}
+
 /// Connects to the source. `begin` overrides the plan's offset at which to start reading a stream.
 pub(super) async fn open_source(
     plan: &LinkPlan,
@@ -139,7 +156,7 @@ pub(super) async fn open_source(
     attempt: usize,
     begin: Option<Value>,
 ) -> Result<Box<dyn Source>, LinkError> {
-    let uri = nth_uri(&plan.source.uris, attempt, "source")?;
+    let uri = &source_uri(plan, attempt)?;
     Ok(match &plan.source.address {
         Some(address) => Box::new(amqp10::Consumer::open(plan, connector, uri, address).await?),
         None => Box::new(source::Consumer::open(plan, connector, uri, begin).await?),

@@ -125,6 +125,12 @@ pub enum LinkError {
     /// The target queue no longer exists.
     #[error("target: queue '{0}' no longer exists")]
     Unroutable(String),
+    /// The target has rejected a message for its content.
+    #[error("target: {0}")]
+    Rejected(String),
+    /// A removed link could not deliver its last messages, for this reason.
+    #[error("{0}")]
+    Undelivered(String),
     /// The message is larger than a link accepts.
     #[error("source: a message of {0} bytes is too large")]
     TooLarge(u64),
@@ -172,11 +178,29 @@ impl LinkError {
 
     /// Whether the target failed rather than the source.
     pub(super) fn is_of_target(&self) -> bool {
-        matches!(self, Self::Client { end: "target", .. } | Self::Unroutable(_))
+        matches!(self, Self::Client { end: "target", .. } | Self::Unroutable(_) | Self::Rejected(_))
     }
 
     /// Whether a broker refused a request, and would refuse it again.
     pub(super) const fn is_refusal(&self) -> bool {
-        matches!(self, Self::NoEnd | Self::Client { error: ClientError::Closed { code: 400..=499 | 530, .. }, .. })
+        matches!(
+            self,
+            Self::NoEnd
+                | Self::Undelivered(_)
+                | Self::Rejected(_)
+                | Self::Client { error: ClientError::Closed { code: 400..=499 | 530, .. }, .. }
+        )
+    }
+
+    /// Whether the target may have failed because of one message. `names_exchange`: each message names its own exchange.
+    pub(super) fn may_concern_one_message(&self, names_exchange: bool) -> bool {
+        match self {
+            Self::Rejected(_) => true,
+            // Too large, invalid, a header that exceeds a frame, or a missing exchange.
+            Self::Client { end: "target", error: ClientError::Closed { code, .. } } => {
+                matches!(code, 311 | 406 | 501) || *code == 404 && names_exchange
+            }
+            _ => false,
+        }
     }
 }

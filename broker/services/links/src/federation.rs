@@ -11,14 +11,16 @@ use warren_amqp::{FieldTable, ShortStr, Value};
 use warren_broker::arguments::to_wire;
 use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
-use warren_catalog::{self as catalog, Arguments, Pattern, State};
+use warren_catalog::links::PURPOSE;
+use warren_catalog::{self as catalog, Exchange, Pattern, State};
 
 use super::error::PlanError;
 use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, OneOrMany};
 use super::plan::{
-    AckMode, Authority, Extent, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+    AckMode, Authority, Extent, Federated, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
 };
+use super::subscription::{Subscription, TapKind};
 
 /// The component name of upstreams.
 pub const UPSTREAM: &str = "federation-upstream";
@@ -33,9 +35,6 @@ const PREFETCH: u16 = 1000;
 const RECONNECT: f64 = 5.0;
 /// By default, how many times a message is passed on.
 const MAX_HOPS: u32 = 1;
-/// The argument that lists the clusters through which federation passed a binding on, latest
-/// first.
-const BOUND_FROM: &str = "x-bound-from";
 
 /// The value of a `federation-upstream` parameter, with RabbitMQ's names.
 #[derive(Clone, Debug, Deserialize)]
@@ -82,7 +81,7 @@ pub(super) struct Upstream {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum CleanUp {
-    /// The queue is deleted, with its messages.
+    /// The queue is emptied and deleted.
     #[default]
     Default,
     /// The queue is kept.
@@ -203,14 +202,16 @@ pub(super) fn exchange_link(
     let theirs = upstream.exchange.clone().unwrap_or_else(|| exchange.to_owned());
     let uris = json::uris("uri", &upstream.uri, here.vhost)?;
     let max_hops = upstream.max_hops.unwrap_or(MAX_HOPS);
-    let mut arguments = vec![("x-internal-purpose", Value::from("federation"))];
+    let mut arguments = vec![(PURPOSE.0, Value::from(PURPOSE.1))];
     arguments.extend(upstream.expires.map(|expires| ("x-expires", Value::I64(expires))));
     arguments.extend(upstream.message_ttl.map(|ttl| ("x-message-ttl", Value::I64(ttl))));
     arguments.extend(upstream.queue_type.clone().map(|kind| ("x-queue-type", Value::text(kind))));
     let queue = QueuePlan { name: queue_name(&theirs, here, exchange)?, arguments: Some(fields(arguments)) };
-    let bindings = bindings(here, catalog, exchange, max_hops);
     let found = catalog.exchange(here.vhost, exchange)?;
-    let kind = found.kind.name().to_owned();
+    // As in RabbitMQ, the link binds to the upstream's exchange, unless a binding cannot express what it needs.
+    let tap = (found.picks_one_binding() || found.history().is_some()).then_some(TapKind::Fanout);
+    let subscription = Subscription::of(here, (exchange, found), max_hops, tap);
+    let (kind, arguments) = (found.kind.name().to_owned(), upstream_arguments(found));
     let marks = Marks {
         passed: Some((RECEIVED_FROM, received_from(&uris, upstream, &theirs))),
         drop_user: !upstream.trust_user_id,
@@ -222,7 +223,7 @@ pub(super) fn exchange_link(
         ..Marks::default()
     };
     let stays = upstream.resource_cleanup_mode == CleanUp::Never;
-    let from = From::Federated { exchange: theirs, kind, queue, bindings, stays };
+    let from = From::Federated(Federated { exchange: theirs, kind, arguments, queue, subscription, stays });
     plan(
         here,
         Kind::ExchangeFederation,
@@ -242,6 +243,7 @@ pub(super) fn queue_link(here: Here<'_>, queue: &str, name: &str, upstream: &Ups
     let marks = Marks {
         passed: Some((RECEIVED_FROM, received_from(&uris, upstream, &theirs))),
         drop_user: !upstream.trust_user_id,
+        here: Some((here.cluster.to_owned(), here.vhost.to_owned())),
         ..Marks::default()
     };
     let from = From::Queue(QueuePlan { name: theirs, arguments: Some(FieldTable::default()) });
@@ -319,51 +321,11 @@ fn fields(fields: Vec<(&'static str, Value)>) -> FieldTable {
     fields.into_iter().map(|(name, value)| (Bytes::from_static(name.as_bytes()), value)).collect()
 }
 
-/// The bindings to make at the upstream: those that exist here. Bindings that federation made
-/// here for clusters further downstream are only passed on while they have hops left. Otherwise
-/// clusters in a ring would keep each other's bindings alive.
-pub(super) fn bindings(here: Here<'_>, catalog: &State, exchange: &str, max_hops: u32) -> Vec<(String, FieldTable)> {
-    let mut found: Vec<(String, FieldTable)> = Vec::new();
-    for (source, binding) in catalog.bindings(here.vhost) {
-        if source != exchange {
-            continue;
-        }
-        let Some(hops) = hops_left(&binding.arguments, max_hops) else { continue };
-        let mut arguments = binding.arguments.clone();
-        let before = match arguments.remove(BOUND_FROM) {
-            Some(catalog::Value::Array(before)) => before,
-            _ => Vec::new(),
-        };
-        let entry = Arguments::from([
-            ("cluster-name".to_owned(), catalog::Value::text(here.cluster)),
-            ("vhost".to_owned(), catalog::Value::text(here.vhost)),
-            ("exchange".to_owned(), catalog::Value::text(exchange)),
-            ("hops".to_owned(), catalog::Value::I64(i64::from(hops))),
-        ]);
-        let been = before.iter().any(|entry| {
-            let catalog::Value::Table(entry) = entry else { return false };
-            let is = |key: &str, wanted: &str| entry.get(key).and_then(catalog::Value::as_str) == Some(wanted);
-            is("cluster-name", here.cluster) && is("vhost", here.vhost)
-        });
-        if been {
-            continue;
-        }
-        let bound_from = [catalog::Value::Table(entry)].into_iter().chain(before).collect();
-        arguments.insert(BOUND_FROM.to_owned(), catalog::Value::Array(bound_from));
-        let wanted = (binding.routing_key.clone(), to_wire(&arguments));
-        if !found.contains(&wanted) {
-            found.push(wanted);
-        }
-    }
-    found
-}
-
-/// How many times messages of a binding may still be passed on; `None`: not at all.
-fn hops_left(arguments: &Arguments, max_hops: u32) -> Option<u32> {
-    let Some(catalog::Value::Array(passed)) = arguments.get(BOUND_FROM) else { return Some(max_hops) };
-    let Some(catalog::Value::Table(latest)) = passed.first() else { return Some(max_hops) };
-    let hops = latest.get("hops").and_then(catalog::Value::as_integer).and_then(|hops| u32::try_from(hops).ok())?;
-    Some(max_hops.min(hops.saturating_sub(1))).filter(|hops| *hops > 0)
+/// The arguments with which a link declares an exchange at an upstream that lacks it.
+pub(super) fn upstream_arguments(exchange: &Exchange) -> FieldTable {
+    let mut arguments = exchange.arguments.clone();
+    arguments.remove("alternate-exchange");
+    to_wire(&arguments)
 }
 
 #[cfg(test)]

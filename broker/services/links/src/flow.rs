@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use tokio::time::Instant;
 
 use super::ends::Delivery;
+use super::quarantine::Quarantine;
 use super::retry::Held;
 
 /// Messages that were taken from the source and are not acknowledged to it yet.
@@ -19,6 +20,9 @@ pub(super) struct Flow {
     published: VecDeque<Published>,
     unanswered: usize,
     held: Held,
+    quarantine: Quarantine,
+    /// Whether the last publish was of a suspect, whose answer has to come before the next.
+    is_isolating: bool,
     /// The source's delivery tags of messages that were refused, or wait behind refused ones.
     /// Messages with higher tags may be acknowledged before them.
     late: BTreeSet<u64>,
@@ -63,7 +67,15 @@ impl Flow {
 
     /// The next message to publish. It gets the target's next sequence number.
     pub(super) fn next(&mut self, now: Instant) -> Option<&Delivery> {
+        let has_suspects = self.quarantine.has_suspects(now);
+        if (has_suspects || self.is_isolating) && !self.published.is_empty() {
+            return None;
+        }
+        self.is_isolating = has_suspects;
         let (delivery, again, was_refused) = loop {
+            if let Some(delivery) = self.quarantine.next_suspect() {
+                break (delivery, false, false);
+            }
             if let Some((delivery, was_refused)) = self.held.next(now) {
                 break (delivery, true, was_refused);
             }
@@ -93,12 +105,32 @@ impl Flow {
 
     /// How many messages are not acknowledged to the source yet.
     pub(super) fn len(&self) -> usize {
-        self.fresh.len() + self.published.len() + self.held.len()
+        self.fresh.len() + self.published.len() + self.held.len() + self.quarantine.len()
     }
 
-    /// Their size in bytes.
+    /// Their size in bytes, without the quarantine, which has its own limit.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes - self.quarantine.bytes()
+    }
+
+    /// How many messages the target has rejected for their content.
+    pub(super) fn parked(&self) -> usize {
+        self.quarantine.parked()
+    }
+
+    /// The target has closed its connection because of an unanswered message, and publishes count from 1 again. Call
+    /// [`Self::settle`] first. Returns false if too many messages have failed.
+    pub(super) fn isolate(&mut self, now: Instant) -> bool {
+        let mut published: Vec<Delivery> = self.published.drain(..).map(|published| published.delivery).collect();
+        published.extend(std::mem::take(&mut self.held).into_deliveries());
+        self.late.extend(published.iter().map(|delivery| delivery.tag));
+        // Settling has left the unanswered message in front.
+        if std::mem::take(&mut self.unanswered) == 1 && !self.quarantine.park(&published.remove(0), now) {
+            return false;
+        }
+        self.quarantine.suspect(published);
+        self.first = 1;
+        true
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -112,7 +144,9 @@ impl Flow {
 
     /// When a waiting message may be retried.
     pub(super) fn wake(&self) -> Option<Instant> {
-        self.held.wake()
+        // A lane's pause ends unnoticed while a suspect is awaited.
+        let is_waiting = self.is_isolating && !self.published.is_empty() || self.quarantine.len() > self.parked();
+        self.held.wake().filter(|_| !is_waiting).into_iter().chain(self.quarantine.wake()).min()
     }
 
     /// Records the target's answer to the messages with these sequence numbers.
@@ -164,6 +198,9 @@ impl Flow {
     /// published. Returns their tags, for the messages to be returned to the source's queue.
     pub(super) fn release(&mut self, unpublished: bool) -> Vec<u64> {
         let mut released = self.held.release(unpublished);
+        if !unpublished {
+            released.extend(self.quarantine.release());
+        }
         released.extend(self.fresh.drain(..).map(|delivery| (delivery.tag, delivery.size())));
         for (tag, size) in &released {
             self.late.remove(tag);
@@ -273,6 +310,28 @@ mod tests {
             ways += 1;
         }
         assert_eq!(ways, 10, "each answer doubles what is sent");
+    }
+
+    #[test]
+    fn a_message_that_closes_the_target_is_parked_and_the_others_pass() {
+        let (mut flow, now) = (Flow::new(), Instant::now());
+        assert_eq!(publish(&mut flow, 1..=3, now), [1, 2, 3]);
+        assert!(flow.isolate(now));
+        assert_eq!(publish(&mut flow, [4, 5], now), [1]);
+        flow.answered(1..=1, true);
+        assert_eq!(flow.settle(now).through, Some(1));
+        assert_eq!(publish(&mut flow, [], now), [2]);
+        assert!(flow.isolate(now) && flow.parked() == 1);
+        assert_eq!(publish(&mut flow, [], now), [3]);
+        flow.answered(1..=1, true);
+        assert_eq!(flow.settle(now).singly, [3]);
+        assert_eq!(publish(&mut flow, [], now), [4, 5]);
+        flow.answered(0..=3, true);
+        assert_eq!(flow.settle(now), Settled { singly: vec![4, 5], taken: 2, ..Settled::default() });
+        let later = flow.wake().unwrap();
+        assert_eq!(publish(&mut flow, [6], later), [2]);
+        flow.answered(4..=4, true);
+        assert_eq!((flow.settle(later).through, flow.parked()), (Some(2), 0));
     }
 
     #[test]

@@ -39,6 +39,8 @@ pub struct Marks {
     pub distrust: bool,
     /// Federation: drops messages that have been here before, or have made too many hops.
     pub hops: Option<Hops>,
+    /// Federated queues: this cluster and vhost, by which the link recognizes a message that returns.
+    pub here: Option<(String, String)>,
 }
 
 /// When a federated message is not passed on.
@@ -92,6 +94,12 @@ impl Marks {
             *entry = with(entry, "cluster-name", cluster);
         }
         marks
+    }
+
+    /// Whether a message has been at [`Self::here`] before.
+    pub(super) fn has_been_here(&self, properties: &Bytes) -> bool {
+        let hops = self.here.clone().map(|here| Hops { max: usize::MAX, here, direct: Vec::new() });
+        hops.zip(Properties::parse(properties).ok()).is_some_and(|(hops, parsed)| hops.is_over(&parsed))
     }
 
     /// Whether a header is removed.

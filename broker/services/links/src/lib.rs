@@ -6,11 +6,13 @@
 //!   RabbitMQ's parameters, with `json.rs` in common; `sites.rs` plans the links of multi-active
 //!   sites
 //! - `planner.rs` plans the links that the catalog defines; `placement.rs` picks the node that
-//!   runs each; `supervisor.rs` starts and stops them
+//!   runs each; `supervisor.rs` starts and stops them; `retirement.rs` ends one that was removed
+//! - `subscription.rs` describes what a link wants from an exchange; `binder.rs` keeps the upstream bound accordingly
 //! - `link.rs` runs one link: `source.rs` consumes, `target.rs` publishes, `flow.rs` keeps track
-//!   of the messages in between, `retry.rs` keeps those that the target refused; `endpoints.rs`
-//!   connects both ends and declares queues; `headers.rs` changes messages' headers; `backoff.rs`
-//!   times reconnects; `state.rs` reports the link's state
+//!   of the messages in between, `retry.rs` keeps those that the target refused, `quarantine.rs` those that make it
+//!   close the connection; `endpoints.rs` connects both ends and declares queues; `headers.rs` changes messages' headers;
+//!   `stored.rs` passes them to this cluster in their stored form; `backoff.rs` times reconnects; `state.rs` reports the
+//!   link's state
 //! - `ends.rs` is the interface of both ends; `amqp10/` has the ends, messages and settings of AMQP 1.0
 //! - `stream.rs` finds the end of a stream, for links that copy a stream up to its end
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
@@ -20,6 +22,7 @@
 mod amqp10;
 mod authority;
 mod backoff;
+mod binder;
 mod connector;
 mod endpoints;
 mod ends;
@@ -33,12 +36,16 @@ mod parameters;
 mod placement;
 mod plan;
 mod planner;
+mod quarantine;
+mod retirement;
 mod retry;
 mod shovel;
 mod sites;
 mod source;
 mod state;
+mod stored;
 mod stream;
+mod subscription;
 mod supervisor;
 mod target;
 
@@ -47,7 +54,9 @@ pub use error::{LinkError, ParameterError, PlanError};
 pub use federation::UPSTREAM;
 pub use link::{Ended, run as run_link};
 pub use parameters::{COMPONENTS, authorize, check, ignored_uri_parameters, unowned_across_vhosts};
-pub use plan::{Authority, From, Kind, LinkKey, LinkPlan, Origin, To};
+pub use plan::{Authority, Federated, From, Kind, LinkKey, LinkPlan, Origin, To};
+pub use planner::Cluster;
 pub use shovel::COMPONENT as SHOVEL;
 pub use state::{Condition, LinkState, Snapshot};
+pub use subscription::Subscription;
 pub use supervisor::{Links, supervise};

@@ -10,26 +10,31 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::Properties;
 use warren_amqp_client::{Turn, socket};
 use warren_convert::amqp091::origin;
+use warren_convert::stored;
 
 use super::backoff;
+use super::binder::Binder;
 use super::connector::Connector;
-use super::ends::{Delivery, Source, Target, open_source, open_target};
+use super::ends::{Delivery, Source, Target, open_source, open_target, source_uri};
 use super::error::LinkError;
 use super::flow::Flow;
 use super::headers::Marks;
-use super::plan::{AckMode, Extent, Kind, LinkPlan, offset};
+use super::plan::{AckMode, Extent, From, Kind, LinkPlan, To, offset};
 use super::sites;
-use super::state::{Condition, LinkState};
+use super::state::{Binding, Condition, LinkState};
 use super::stream::last_offset;
+use super::subscription::Subscription;
 
 /// The maximum number of messages that a run holds without having acknowledged them, whatever the prefetch.
 pub(super) const WINDOW: usize = 10_000;
@@ -42,6 +47,8 @@ const TICK_TO_END: Duration = Duration::from_millis(50);
 /// A source counts as empty only after this many looks in a row that found it empty: while no
 /// message is ready, deliveries may still be on their way.
 const QUIET: u32 = 2;
+/// The same for reserved messages, whose number the source does not report.
+const QUIET_RESERVED: u32 = 12;
 /// Every how many looks a run asks for the length of the source's queue.
 const ASK_EVERY: u32 = 8;
 /// Why a link is blocked when its target is full.
@@ -75,7 +82,7 @@ pub enum Ended {
 
 /// Runs a standalone link, outside of a broker, until it is done or stopped.
 pub async fn run(plan: &LinkPlan, connector: &Connector, state: &LinkState, stop: &CancellationToken) -> Ended {
-    Link { plan, connector, state, stop, demand: None }.run().await
+    Link { plan, connector, state, stop, demand: None, subscription: None }.run().await
 }
 
 /// One link.
@@ -86,6 +93,8 @@ pub(super) struct Link<'a> {
     pub(super) stop: &'a CancellationToken,
     /// `None`: messages are always wanted.
     pub(super) demand: Option<&'a dyn Demand>,
+    /// The current subscription, if the source is a federated exchange.
+    pub(super) subscription: Option<&'a watch::Receiver<Arc<Subscription>>>,
 }
 
 impl Link<'_> {
@@ -188,7 +197,7 @@ impl Link<'_> {
         let (from, to) = (source.connection().socket().uri(), target.connection().socket().uri());
         info!(link = %self.plan.key, source = %from, target = %to, "link running");
         let left = match self.plan.extent {
-            Extent::Forever | Extent::UntilEmpty => None,
+            Extent::Forever | Extent::UntilEmpty | Extent::Reserved => None,
             Extent::ToEnd => match last.flatten() {
                 Some(last) if source.begin().is_none_or(|begin| begin <= last) => None,
                 // The stream is empty, or copied up to its end.
@@ -211,11 +220,20 @@ impl Link<'_> {
             quiet: 0,
             took: false,
             in_order,
+            target_attempt: tries.target,
         };
         if self.demand.is_none() && left != Some(0) {
             run.source.consume(left);
         }
-        run.forward().await
+        let (From::Federated(from), Some(wanted)) = (&self.plan.source.from, self.subscription.cloned()) else {
+            return run.complete().await;
+        };
+        let (uri, name) = (&source_uri(self.plan, tries.source)?, self.plan.key.to_string());
+        self.state.bound(Binding::Pending);
+        tokio::select! {
+            ended = run.complete() => ended,
+            never = Binder { connector: self.connector, uri, name, from, wanted, state: self.state }.run() => match never {},
+        }
     }
 
     /// Connects both ends. The source comes first, so that the number of waiting messages is
@@ -267,10 +285,49 @@ struct Run<'a> {
     took: bool,
     /// Whether the first message must be the first one left in its queue.
     in_order: bool,
+    /// Which of the target's URIs is connected.
+    target_attempt: usize,
 }
 
 impl Run<'_> {
-    async fn forward(mut self) -> Result<Ended, LinkError> {
+    async fn complete(mut self) -> Result<Ended, LinkError> {
+        loop {
+            match self.forward().await {
+                Ok(Some(is_stopped)) => return self.finish(is_stopped).await,
+                Ok(None) => return Ok(Ended::Stopped),
+                Err(error) => self.isolate(error).await?,
+            }
+        }
+    }
+
+    /// Connects to the target again if one message may have caused the error, and otherwise returns the error. The source
+    /// stays connected, so that the message can wait here.
+    async fn isolate(&mut self, error: LinkError) -> Result<(), LinkError> {
+        let Link { plan, connector, state, stop, .. } = *self.link;
+        let is_lasting = plan.reconnect.is_some() && !plan.extent.is_finite() && !stop.is_cancelled();
+        let names_exchange = matches!(plan.target.to, To::Exchange { name: None, .. });
+        if !is_lasting || self.flow.unanswered() == 0 || !error.may_concern_one_message(names_exchange) {
+            return Err(error);
+        }
+        self.settle();
+        let parked = self.flow.parked();
+        if !self.flow.isolate(Instant::now()) {
+            return Err(error);
+        }
+        if self.flow.parked() > parked {
+            warn!(link = %plan.key, %error, "the destination rejects a message; it stays at the source");
+            if self.flow.parked() * 2 >= plan.source.prefetch.into() {
+                self.source.renew();
+            }
+        }
+        state.note_error(error.to_string());
+        self.target = open_target(plan, connector, self.target_attempt).await?;
+        Ok(())
+    }
+
+    /// Moves messages until none is in flight any more, and returns whether the link was stopped. `None` if it was stopped
+    /// and the target does not answer.
+    async fn forward(&mut self) -> Result<Option<bool>, LinkError> {
         let ends = self.link.plan.extent == Extent::UntilEmpty;
         let mut ticks = interval(if ends { TICK_TO_END } else { TICK });
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -293,10 +350,10 @@ impl Run<'_> {
                 false => self.flow.is_empty() && self.is_done(),
             };
             if is_over && self.target.is_flushed() {
-                return self.finish(draining).await;
+                return Ok(Some(draining));
             }
             if drained_by.is_some_and(|by| Instant::now() >= by) {
-                return Ok(Ended::Stopped);
+                return Ok(None);
             }
             let stop = self.link.stop;
             let only_writes = draining || !self.has_room();
@@ -322,6 +379,7 @@ impl Run<'_> {
     fn is_done(&self) -> bool {
         match self.link.plan.extent {
             Extent::UntilEmpty => self.quiet >= QUIET,
+            Extent::Reserved => self.quiet >= QUIET_RESERVED,
             _ => self.left == Some(0),
         }
     }
@@ -450,6 +508,8 @@ impl Run<'_> {
             let empty = self.source.ready() == Some(0) && self.flow.is_empty() && !std::mem::take(&mut self.took);
             self.quiet = if empty { self.quiet + 1 } else { 0 };
             self.source.ask_length();
+        } else if self.link.plan.extent == Extent::Reserved {
+            self.quiet = if self.flow.is_empty() && !std::mem::take(&mut self.took) { self.quiet + 1 } else { 0 };
         } else if tick.is_multiple_of(ASK_EVERY) {
             self.source.ask_length();
         }
@@ -464,11 +524,18 @@ impl Run<'_> {
         }
         let state = self.link.state;
         let moves = state.measure(self.flow.len() as u64, self.source.ready());
-        state.is(match self.target.blocked(!moves && !self.flow.is_empty()) {
-            Some(reason) => Condition::Blocked(reason),
-            None if self.flow.is_refused() && !moves => Condition::Blocked(REFUSES.to_owned()),
-            None if !self.source.is_consuming() && self.flow.is_empty() => Condition::Idle,
-            None => Condition::Running,
+        state.is(match (self.target.blocked(!moves && !self.flow.is_empty()), state.binding()) {
+            (Some(reason), _) => Condition::Blocked(reason),
+            (_, Binding::Pending) => Condition::Starting,
+            (_, Binding::Failed) => Condition::Waiting,
+            (_, Binding::Partial(reason)) => Condition::Blocked(reason.to_owned()),
+            _ if self.flow.is_refused() && !moves => Condition::Blocked(REFUSES.to_owned()),
+            _ if self.flow.parked() > 0 && !moves => Condition::Blocked(format!(
+                "the destination rejects {} of the messages; the others pass",
+                self.flow.parked()
+            )),
+            _ if !self.source.is_consuming() && self.flow.is_empty() => Condition::Idle,
+            _ => Condition::Running,
         });
         Ok(())
     }
@@ -477,8 +544,11 @@ impl Run<'_> {
 /// Whether the queue that this message came from has earlier ones left. Only other sites tell
 /// that.
 fn is_not_first(delivery: &Delivery) -> bool {
-    let parsed = Properties::parse(&delivery.properties).ok();
-    let origin = parsed.and_then(|parsed| parsed.headers()).and_then(|headers| origin::read(&headers));
+    let origin = if delivery.is_stored {
+        stored::unwrap(&delivery.properties, &delivery.body).and_then(|mut it| it.envelope.take_sender()?.origin)
+    } else {
+        Properties::parse(&delivery.properties).ok().and_then(|parsed| origin::read(&parsed.headers()?))
+    };
     origin.is_some_and(|origin| origin.floor < origin.sequence)
 }
 

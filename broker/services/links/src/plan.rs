@@ -10,6 +10,7 @@ use warren_broker::authorization::Principal;
 use warren_policy::Credentials;
 
 use super::headers::Marks;
+use super::subscription::Subscription;
 
 /// The owners of a link, and the result of checking their permissions.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -146,13 +147,15 @@ pub enum Extent {
     UntilEmpty,
     /// When it has copied its source, a stream, up to the end that the stream had on connecting.
     ToEnd,
+    /// When it has fetched the messages that its source has reserved for this site.
+    Reserved,
 }
 
 impl Extent {
     /// Whether the link is a one-off transfer, whose caller needs to learn of failures.
     #[must_use]
     pub const fn is_finite(self) -> bool {
-        matches!(self, Self::UntilEmpty | Self::ToEnd)
+        matches!(self, Self::UntilEmpty | Self::ToEnd | Self::Reserved)
     }
 }
 
@@ -234,8 +237,16 @@ impl LinkPlan {
         Marks {
             drop_user: self.marks.drop_user || self.authority.drops_user_id,
             drop_copies: !is_site && !matches!(self.target.to, To::Exchange { key: None, .. }),
-            drop_notify: !(is_site || self.extent.is_finite() || stays_in_vhost),
+            drop_notify: self.marks.drop_notify || !(is_site || self.extent.is_finite() || stays_in_vhost),
             ..self.marks.clone()
+        }
+    }
+
+    /// Removes the part of the plan that may change while the link runs.
+    pub(super) fn take_subscription(&mut self) -> Subscription {
+        match &mut self.source.from {
+            From::Federated(from) => std::mem::take(&mut from.subscription),
+            From::Queue(_) | From::Exchange { .. } => Subscription::default(),
         }
     }
 
@@ -283,18 +294,24 @@ pub enum From {
     },
     /// An exchange, through a queue that outlives the connection and has the bindings of the
     /// downstream exchange.
-    Federated {
-        /// The upstream's exchange, declared if it does not exist.
-        exchange: String,
-        /// Its type.
-        kind: String,
-        /// The link's queue at the upstream.
-        queue: QueuePlan,
-        /// The routing keys and arguments of the bindings.
-        bindings: Vec<(String, FieldTable)>,
-        /// Whether the link's queue is kept when the link is removed.
-        stays: bool,
-    },
+    Federated(Federated),
+}
+
+/// An upstream's exchange, and the link's buffer there.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Federated {
+    /// The upstream's exchange, declared if it does not exist.
+    pub exchange: String,
+    /// Its type.
+    pub kind: String,
+    /// Its arguments.
+    pub arguments: FieldTable,
+    /// The buffer.
+    pub queue: QueuePlan,
+    /// The messages that the buffer is to receive.
+    pub subscription: Subscription,
+    /// Whether the buffer is kept when the link is removed.
+    pub stays: bool,
 }
 
 /// A queue that a link needs.

@@ -16,9 +16,18 @@ use super::federation::{self, Here, Upstreams};
 use super::plan::{Authority, LinkKey, LinkPlan, Origin};
 use super::{parameters, shovel, sites};
 
+/// The configuration of this cluster that links depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// Its name.
+    pub name: String,
+    /// The exchange of its MQTT clients.
+    pub mqtt_exchange: String,
+}
+
 /// The plans of all links, compiled again when the catalog changes.
 pub(super) struct Planner {
-    cluster: String,
+    cluster: Cluster,
     /// The revisions of parameters and policies that the plans were compiled from.
     from: Option<(u64, u64)>,
     /// Whether any policy defines links. The plans then also depend on the catalog's queues,
@@ -33,7 +42,7 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    pub(super) const fn new(cluster: String, backends: Option<Arc<Backends>>) -> Self {
+    pub(super) const fn new(cluster: Cluster, backends: Option<Arc<Backends>>) -> Self {
         let reviewer = Reviewer::new(backends);
         Self {
             cluster,
@@ -54,7 +63,7 @@ impl Planner {
         }
         if changed || self.by_policy {
             let mut found = Found::default();
-            shovels(&self.cluster, catalog, &mut found);
+            shovels(&self.cluster.name, catalog, &mut found);
             if self.by_policy {
                 of_policies(&self.cluster, catalog, &mut found);
             }
@@ -65,6 +74,11 @@ impl Planner {
         }
         // Permissions have no revision, so they are checked at every pass.
         self.reviewer.review(&mut self.plans, catalog);
+        &self.plans
+    }
+
+    /// The last plans.
+    pub(super) fn last_plans(&self) -> &[LinkPlan] {
         &self.plans
     }
 
@@ -124,10 +138,9 @@ pub(super) fn removal(plan: &LinkPlan, cluster: &str, catalog: &State) -> Option
 }
 
 /// The links that policies define for queues and exchanges.
-fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
-    let policies = catalog.policies();
-    let queues = catalog.whole_queues();
-    for (id, queue) in queues.filter(|(_, queue)| queue.exclusive.is_none() && queue.waiting_room_of.is_none()) {
+fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &State, found: &mut Found) {
+    let (policies, cluster) = (catalog.policies(), cluster.as_str());
+    for (id, queue) in catalog.whole_queues() {
         let Some(link) = policies.queue_link(queue) else { continue };
         let here = Here { cluster, vhost: &queue.vhost };
         let what = format!("queue '{}'", queue.name);
@@ -156,7 +169,8 @@ fn of_policies(cluster: &str, catalog: &State, found: &mut Found) {
             if let Link::Sites(sites) = link {
                 // One policy file may serve all sites, so each site skips itself.
                 for site in sites.sites.iter().filter(|site| site.name != cluster) {
-                    let plan = sites::exchange_link(here, catalog, name, sites, site);
+                    let is_for_mqtt = name == mqtt_exchange && catalog.mqtt_state_stream(vhost).is_some();
+                    let plan = sites::exchange_link(here, catalog, (name, is_for_mqtt), sites, site);
                     found.add_for_exchange(vhost, name, plan);
                 }
             }
@@ -218,7 +232,7 @@ mod tests {
         let policy = Policy::try_from(serde_json::from_value::<PolicySource>(source).unwrap()).unwrap();
         let key = || ParameterKey { component: "federation-upstream".into(), vhost: "/".into(), name: "far".into() };
         let set = |value: &str| Command::SetParameter { key: key(), value: value.to_owned() };
-        let (mut state, mut planner) = (State::default(), Planner::new("c".to_owned(), None));
+        let (mut state, mut planner) = (State::default(), Planner::new(Cluster::default(), None));
         let policies = Command::ApplyPolicies { revision: 1, policies: vec![policy] };
         for command in [Command::PutVhost { name: "/".into() }, policies, set(r#"{"uri": "amqp://far"}"#)] {
             state.apply(&command).0.unwrap();

@@ -136,6 +136,11 @@ impl Held {
         self.ways.values().filter_map(|lane| lane.until).min()
     }
 
+    /// Removes all waiting messages.
+    pub(super) fn into_deliveries(self) -> impl Iterator<Item = Delivery> {
+        self.ways.into_values().flat_map(|lane| lane.waiting.into_values()).map(|waiting| waiting.delivery)
+    }
+
     /// Drops the waiting messages, or only those that were never published. Returns their tags
     /// and sizes.
     pub(super) fn release(&mut self, unpublished: bool) -> Vec<(u64, u64)> {

@@ -11,26 +11,32 @@
 
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
+use warren_amqp_client::Client;
 use warren_broker::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
+use warren_catalog::links::PURPOSE;
 use warren_convert::amqp091::origin;
 use warren_policy::{Credentials, Site, Sites};
 
 use super::connector::Connector;
+use super::ends::cluster_name;
 use super::error::{LinkError, PlanError};
 use super::federation::{self, Here};
 use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
 use super::plan::{
-    AckMode, Authority, Extent, FarEnd, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+    AckMode, Authority, Extent, FarEnd, Federated, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan,
+    TargetPlan, To,
 };
+use super::subscription::{Subscription, TapKind};
 
-/// The link that copies what another site's exchange of the same name routes.
+/// The link that copies what another site's exchange of the same name routes. `is_for_mqtt`: the exchange may have
+/// subscribers without bindings.
 pub(super) fn exchange_link(
     here: Here<'_>,
     catalog: &State,
-    exchange: &str,
+    (exchange, is_for_mqtt): (&str, bool),
     sites: &Sites,
     site: &Site,
 ) -> Result<LinkPlan, PlanError> {
@@ -39,14 +45,15 @@ pub(super) fn exchange_link(
         return Err(PlanError::LocalSite(site.name.clone()));
     }
     let found = catalog.exchange(here.vhost, exchange)?;
-    let arguments = FieldTable::from([
-        ("x-internal-purpose", Value::from("federation")),
-        (FOR_SITE, Value::text(here.cluster.to_owned())),
-    ]);
+    let arguments =
+        FieldTable::from([(PURPOSE.0, Value::from(PURPOSE.1)), (FOR_SITE, Value::text(here.cluster.to_owned()))]);
     let queue = QueuePlan { name: federation::queue_name(exchange, here, exchange)?, arguments: Some(arguments) };
+    // An alternate exchange gets the messages that match no binding.
+    let needs_all = is_for_mqtt || catalog.alternate_of(here.vhost, exchange, found).is_some();
+    let tap = if needs_all { TapKind::Fanout } else { TapKind::of(found) };
     // Bindings that the links of other sites made here are left out: those links bind at every
     // site themselves.
-    let bindings = federation::bindings(here, catalog, exchange, 1);
+    let subscription = Subscription::of(here, (exchange, found), 1, Some(tap));
     let shown = uris.first().map(|uri| Uri { username: String::new(), password: String::new(), ..uri.clone() });
     let passed = FieldTable::from([
         ("uri", Value::text(shown.map(|uri| uri.to_string()).unwrap_or_default())),
@@ -75,13 +82,14 @@ pub(super) fn exchange_link(
         source: SourcePlan {
             uris,
             address: None,
-            from: From::Federated {
+            from: From::Federated(Federated {
                 exchange: exchange.to_owned(),
                 kind: found.kind.name().to_owned(),
+                arguments: federation::upstream_arguments(found),
                 queue,
-                bindings,
+                subscription,
                 stays: false,
-            },
+            }),
             prefetch: sites.prefetch,
             consumer: FieldTable::from([(origin::HEADER, Value::from(true))]),
             tag: None,
@@ -159,18 +167,20 @@ impl FarEnd {
     /// Checks that this site answers at the URI, before anything is declared there.
     pub(super) async fn check(&self, connector: &Connector, uri: &Uri, plan: &LinkPlan) -> Result<(), LinkError> {
         let client = connector.connect(uri, &plan.key.to_string()).await.map_err(LinkError::source)?;
-        let warren = is_warren(client.server_properties());
-        let found = client.server_properties().get("cluster_name");
-        let found = found.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned();
+        let (is_warren, named) = (is_warren(client.server_properties()), self.check_name(&client));
         client.close().await.map_err(LinkError::source)?;
-        if found != self.name {
-            return Err(LinkError::WrongCluster { expected: self.name.clone(), found });
-        }
+        named?;
         // Other brokers do not reserve messages for a site.
-        if plan.key.kind == Kind::SiteQueue && !warren {
-            return Err(LinkError::NoWarren(found));
+        if plan.key.kind == Kind::SiteQueue && !is_warren {
+            return Err(LinkError::NoWarren(self.name.clone()));
         }
         Ok(())
+    }
+
+    /// Checks that a connection leads to this site.
+    pub(super) fn check_name(&self, client: &Client) -> Result<(), LinkError> {
+        let found = cluster_name(client);
+        if found == self.name { Ok(()) } else { Err(LinkError::WrongCluster { expected: self.name.clone(), found }) }
     }
 }
 
@@ -198,15 +208,15 @@ mod tests {
     #[test]
     fn a_sites_link_asks_where_messages_are_from_and_takes_none_that_come_otherwise() {
         let (catalog, sites, here) = (catalog(), sites(), Here { cluster: "a", vhost: "/" });
-        let plan = exchange_link(here, &catalog, "amq.topic", &sites, &sites.sites[0]).unwrap();
+        let plan = exchange_link(here, &catalog, ("amq.topic", false), &sites, &sites.sites[0]).unwrap();
         assert_eq!(plan.source.consumer.get(origin::HEADER), Some(Value::from(true)));
-        let From::Federated { queue, .. } = &plan.source.from else { panic!("not federated") };
+        let From::Federated(Federated { queue, .. }) = &plan.source.from else { panic!("not federated") };
         assert_eq!(queue.name, "federation: amq.topic -> a");
         assert_eq!(queue.arguments.as_ref().unwrap().get(FOR_SITE), Some(Value::from("a")));
         let hops = plan.marks.hops.unwrap();
         assert_eq!((hops.max, hops.direct), (usize::MAX, vec!["c".to_owned()]));
         let local = Site { uris: vec!["amqp://".into()], ..sites.sites[0].clone() };
-        assert!(exchange_link(here, &catalog, "amq.topic", &sites, &local).is_err());
+        assert!(exchange_link(here, &catalog, ("amq.topic", false), &sites, &local).is_err());
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Method, Payload, Properties, ShortStr, Value, basic, queue};
 use warren_amqp_client::{CHANNEL, Client, Connection, Uri};
+use warren_broker::sites::supports_links;
+use warren_convert::stored;
 
 use super::connector::Connector;
 use super::endpoints;
@@ -29,6 +31,8 @@ pub(super) struct Consumer {
     /// Whether a stream is read from a given offset, and continued from where the last run got
     /// to.
     is_stream: bool,
+    /// Whether the broker delivers messages in their stored form.
+    is_stored: bool,
     ready: u64,
     /// Whether a request for the queue's length is unanswered.
     asked: bool,
@@ -53,13 +57,13 @@ impl Consumer {
         begin: Option<Value>,
     ) -> Result<Self, LinkError> {
         let name = plan.key.to_string();
-        let mut uri = uri.clone();
         if let Some(site) = &plan.source.site {
-            uri = site.complete(&uri)?;
-            site.check(connector, &uri, plan).await?;
+            site.check(connector, uri, plan).await?;
         }
-        let (client, declared) =
-            endpoints::open_source(connector, &uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
+        let (mut client, declared) =
+            endpoints::open_source(connector, uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
+        client.accept_frames_up_to(MAX_BODY as u32);
+        let is_stored = plan.source.site.is_some() && supports_links(client.server_properties());
         let mut source = Self {
             client,
             queue: declared.queue,
@@ -69,8 +73,10 @@ impl Consumer {
             },
             arguments: match begin {
                 Some(begin) => with(&plan.source.consumer, STREAM_OFFSET, begin),
+                None if is_stored => with(&plan.source.consumer, stored::HEADER, true.into()),
                 None => plan.source.consumer.clone(),
             },
+            is_stored,
             is_stream: plan.source.consumer.get(STREAM_OFFSET).is_some(),
             // Without acknowledgements there is no prefetch limit, and a link that stops after a
             // number of messages would get more than that.
@@ -197,6 +203,23 @@ impl Source for Consumer {
         self.consuming
     }
 
+    fn renew(&mut self) {
+        // A stream's new consumer would start again at its first offset.
+        if !self.consuming || self.is_stream {
+            return;
+        }
+        // An auto-delete queue must keep a consumer, whereas an exclusive consumer excludes its successor.
+        if self.exclusive {
+            self.pause();
+            return self.consume(None);
+        }
+        let tag = self.tag.strip_prefix('+').map_or_else(|| format!("+{}", self.tag), str::to_owned);
+        let consumer_tag = std::mem::replace(&mut self.tag, ShortStr::truncated(&tag));
+        self.consuming = false;
+        self.consume(None);
+        self.client.out.arguments(CHANNEL, &basic::Cancel { consumer_tag, nowait: true });
+    }
+
     fn ask_length(&mut self) {
         if std::mem::replace(&mut self.asked, true) {
             return;
@@ -206,7 +229,7 @@ impl Source for Consumer {
     }
 
     fn next(&mut self) -> Result<Option<Delivery>, LinkError> {
-        let mut delivery = self.next_delivery()?;
+        let mut delivery = self.next_delivery()?.map(|delivery| Delivery { is_stored: self.is_stored, ..delivery });
         if let Some(delivery) = delivery.as_mut().filter(|_| self.is_stream) {
             let headers = Properties::parse(&delivery.properties).ok().and_then(|properties| properties.headers());
             let offset = headers.and_then(|headers| headers.get(STREAM_OFFSET)?.as_i64());
@@ -240,6 +263,7 @@ impl Partial {
             exchange: self.method.exchange,
             routing_key: self.method.routing_key,
             is_amqp10: false,
+            is_stored: false,
             properties: self.properties,
             body,
             offset: None,

@@ -40,6 +40,20 @@ impl Condition {
     }
 }
 
+/// The state of a link's bindings at its upstream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// The link needs none, or they are as it wants them.
+    #[default]
+    Complete,
+    /// They are being made.
+    Pending,
+    /// They exist, but cannot give the link all of its messages, for this reason.
+    Partial(&'static str),
+    /// The last attempt to make them failed.
+    Failed,
+}
+
 /// A link's state, shared between the link and those who query it.
 #[derive(Debug)]
 pub struct LinkState {
@@ -56,6 +70,7 @@ pub struct LinkState {
 #[derive(Debug)]
 struct Status {
     condition: Condition,
+    binding: Binding,
     since: SystemTime,
     last_error: Option<(String, SystemTime)>,
     /// How many messages had been moved when it occurred.
@@ -102,6 +117,7 @@ impl Default for LinkState {
             next: AtomicU64::new(UNKNOWN),
             status: Mutex::new(Status {
                 condition: Condition::Starting,
+                binding: Binding::Complete,
                 since: SystemTime::now(),
                 last_error: None,
                 moved_before: 0,
@@ -139,6 +155,24 @@ impl LinkState {
         let returned = self.unconfirmed.swap(0, Ordering::Relaxed);
         let ready = self.ready.load(Ordering::Relaxed);
         self.ready.store(ready.saturating_add(returned), Ordering::Relaxed);
+        self.note_error(error);
+    }
+
+    pub(super) fn bound(&self, binding: Binding) {
+        self.status.lock().binding = binding;
+    }
+
+    pub(super) fn binding(&self) -> Binding {
+        self.status.lock().binding
+    }
+
+    pub(super) fn failed_to_bind(&self, error: String) {
+        self.bound(Binding::Failed);
+        self.note_error(error);
+    }
+
+    /// Records a failure that the run survives.
+    pub(super) fn note_error(&self, error: String) {
         let mut status = self.status.lock();
         status.failures += 1;
         status.last_error = Some((error, SystemTime::now()));

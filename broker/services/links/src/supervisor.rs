@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 use warren_broker::auth::Backends;
 use warren_broker::shard::Shards;
@@ -17,13 +19,12 @@ use warren_broker::sites::turns_away;
 use warren_membership::{Membership, clock};
 
 use super::connector::Connector;
-use super::endpoints;
-use super::error::LinkError;
 use super::link::{Demand, Ended, Link};
-use super::placement;
-use super::plan::{From, Kind, LinkKey, LinkPlan, Origin};
-use super::planner::{Planner, removal};
+use super::plan::{Kind, LinkKey, LinkPlan, Origin};
+use super::planner::{Cluster, Planner, removal};
 use super::state::{Condition, LinkState, Snapshot};
+use super::subscription::Subscription;
+use super::{placement, retirement};
 
 /// The minimum time between two passes, so that a busy catalog does not cause one for every change.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -37,7 +38,9 @@ pub struct Links {
 }
 
 struct Running {
+    /// The plan without its subscription.
     plan: Arc<LinkPlan>,
+    subscription: watch::Sender<Arc<Subscription>>,
     state: Arc<LinkState>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -60,18 +63,21 @@ impl Links {
         })
     }
 
-    /// Stops links that are no longer wanted, and starts new ones.
+    /// Stops links that are no longer wanted, starts new ones, and passes changed subscriptions to the others.
     fn reconcile(
         &self,
-        mut wanted: BTreeMap<LinkKey, LinkPlan>,
-        start: impl Fn(Arc<LinkPlan>) -> Running,
-        ended: impl Fn(Arc<LinkPlan>),
+        wanted: BTreeMap<LinkKey, LinkPlan>,
+        start: impl Fn(Arc<LinkPlan>, Subscription) -> Running,
+        mut ended: impl FnMut(Arc<LinkPlan>),
     ) {
+        let split = |(key, mut plan): (LinkKey, LinkPlan)| (key, (plan.take_subscription(), plan));
+        let mut wanted: BTreeMap<_, _> = wanted.into_iter().map(split).collect();
         let mut running = self.running.lock();
         running.retain(|key, link| {
-            let stays = wanted.get(key).is_some_and(|plan| *plan == *link.plan);
-            if !stays {
-                link.stop.cancel();
+            match wanted.get(key).filter(|(_, plan)| *plan == *link.plan) {
+                None => link.stop.cancel(),
+                Some((subscription, _)) if **link.subscription.borrow() == *subscription => {}
+                Some((subscription, _)) => _ = link.subscription.send_replace(Arc::new(subscription.clone())),
             }
             // A stopped link is started again only after its task has ended, so it never runs
             // twice.
@@ -82,8 +88,8 @@ impl Links {
             !gone
         });
         wanted.retain(|key, _| !running.contains_key(key));
-        for (key, plan) in wanted {
-            running.insert(key, start(Arc::new(plan)));
+        for (key, (subscription, plan)) in wanted {
+            running.insert(key, start(Arc::new(plan), subscription));
         }
     }
 
@@ -114,7 +120,7 @@ impl Links {
 pub async fn supervise(
     links: Arc<Links>,
     membership: Membership,
-    cluster: String,
+    cluster: Cluster,
     backends: Option<Arc<Backends>>,
     connector: Connector,
     shards: Shards,
@@ -122,7 +128,7 @@ pub async fn supervise(
 ) {
     let mut planner = Planner::new(cluster.clone(), backends);
     let (mut applied, mut live, lease) = (membership.applied(), membership.live(), membership.lease());
-    let me = membership.process();
+    let (me, mut retiring) = (membership.process(), Vec::new());
     loop {
         let mut here = BTreeMap::new();
         // Without a lease the catalog may be stale, and other nodes may already run our links.
@@ -145,15 +151,17 @@ pub async fn supervise(
         }
         links.reconcile(
             here,
-            |plan| start(plan, cluster.clone(), membership.clone(), connector.clone(), shards.clone()),
-            |plan| {
-                // If the link runs on another node now, its queue at the upstream is still in
-                // use.
-                if has_lease && planner.is_removed(&plan.key) {
-                    tokio::spawn(retire(plan, connector.clone()));
-                }
+            |plan, subscription| {
+                start((plan, subscription), cluster.name.clone(), membership.clone(), connector.clone(), shards.clone())
             },
+            |plan| retiring.extend(retirement::is_needed(&plan).then_some(Retiring { plan, task: None })),
         );
+        // Only current plans show that a link was removed, and did not just move to another node.
+        if has_lease {
+            retiring.retain_mut(|link| link.proceed(&planner, &connector));
+        } else {
+            retiring.iter_mut().for_each(|link| link.task = None);
+        }
         tokio::select! {
             () = stop.cancelled() => break,
             () = tokio::time::sleep(PAUSE) => {}
@@ -169,7 +177,7 @@ pub async fn supervise(
 }
 
 fn start(
-    plan: Arc<LinkPlan>,
+    (plan, subscription): (Arc<LinkPlan>, Subscription),
     cluster: String,
     membership: Membership,
     connector: Connector,
@@ -177,13 +185,21 @@ fn start(
 ) -> Running {
     let connector = connector.acting_as(plan.authority.principal());
     let (state, stop) = (Arc::new(LinkState::default()), CancellationToken::new());
+    let (subscription, wanted) = watch::channel(Arc::new(subscription));
     let task = {
         let (plan, state, stop) = (Arc::clone(&plan), Arc::clone(&state), stop.clone());
         tokio::spawn(async move {
             let demand = Consumers { plan: &plan, membership: &membership, shards };
             let moves = matches!(plan.key.kind, Kind::QueueFederation | Kind::SiteQueue);
             let demand = moves.then_some(&demand as &dyn Demand);
-            let link = Link { plan: &plan, connector: &connector, state: &state, stop: &stop, demand };
+            let link = Link {
+                plan: &plan,
+                connector: &connector,
+                state: &state,
+                stop: &stop,
+                demand,
+                subscription: Some(&wanted),
+            };
             let ended = link.run().await;
             info!(link = %plan.key, ?ended, moved = state.total(), "link stopped");
             if ended == Ended::Done && plan.origin == Origin::Parameter {
@@ -191,7 +207,7 @@ fn start(
             }
         })
     };
-    Running { plan, state, stop, task }
+    Running { plan, subscription, state, stop, task }
 }
 
 /// The consumers of a federated queue, as seen by the node that leads it.
@@ -216,27 +232,28 @@ impl Demand for Consumers<'_> {
     }
 }
 
-/// Removes what a federated exchange's link declared at its upstream, as it would collect
-/// messages for nobody. The plan can ask to keep it.
-async fn retire(plan: Arc<LinkPlan>, connector: Connector) {
-    let From::Federated { queue, stays: false, .. } = &plan.source.from else { return };
-    let connector = connector.acting_as(plan.authority.principal());
-    for uri in &plan.source.uris {
-        let removed = async {
-            let Some(site) = &plan.source.site else {
-                return endpoints::retire(&connector, uri, &plan.key.to_string(), queue, false)
-                    .await
-                    .map_err(LinkError::source);
-            };
-            let uri = site.complete(uri)?;
-            endpoints::retire(&connector, &uri, &plan.key.to_string(), queue, true).await.map_err(LinkError::source)
-        };
-        match removed.await {
-            Ok(()) => return,
-            Err(error) => {
-                warn!(link = %plan.key, %error, "cannot remove the link's queue and exchanges at the upstream")
-            }
+/// A removed link that still has to fetch its last messages.
+struct Retiring {
+    plan: Arc<LinkPlan>,
+    /// The task, and the links that it knows to share its buffer.
+    task: Option<(Vec<LinkKey>, AbortOnDropHandle<()>)>,
+}
+
+impl Retiring {
+    /// Starts the task, or starts it again with the current plans. Returns false once the link is retired or defined again.
+    fn proceed(&mut self, planner: &Planner, connector: &Connector) -> bool {
+        let successors = || planner.last_plans().iter().filter(|other| retirement::may_share_buffer(&self.plan, other));
+        let keys: Vec<LinkKey> = successors().map(|plan| plan.key.clone()).collect();
+        if !planner.is_removed(&self.plan.key) {
+            return false;
         }
+        match &self.task {
+            Some((known, task)) if *known == keys => return !task.is_finished(),
+            _ => {}
+        }
+        let retire = retirement::retire(Arc::clone(&self.plan), successors().cloned().collect(), connector.clone());
+        self.task = Some((keys, AbortOnDropHandle::new(tokio::spawn(retire))));
+        true
     }
 }
 
@@ -254,10 +271,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::shovel;
 
-    fn hanging(plan: Arc<LinkPlan>) -> Running {
+    fn hanging(plan: Arc<LinkPlan>, subscription: Subscription) -> Running {
+        let subscription = watch::Sender::new(Arc::new(subscription));
         let (state, stop) = (Arc::default(), CancellationToken::new());
-        Running { plan, state, stop, task: tokio::spawn(std::future::pending()) }
+        Running { plan, subscription, state, stop, task: tokio::spawn(std::future::pending()) }
     }
 
     /// This happens on a node that is cut off from its cluster.

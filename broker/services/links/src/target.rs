@@ -7,8 +7,8 @@ use super::connector::Connector;
 use super::ends::{Answer, BACKLOG, Closing, Delivery, Target};
 use super::error::LinkError;
 use super::headers::Marks;
-use super::plan::{AckMode, LinkPlan, To};
-use super::{amqp10, endpoints};
+use super::plan::{AckMode, Kind, LinkPlan, To};
+use super::{amqp10, endpoints, stored};
 
 /// The publishing end, connected.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub(super) struct Publisher {
     exchange: Option<ShortStr>,
     routing_key: Option<ShortStr>,
     mandatory: bool,
+    /// The kind of the link, if it passes messages to this cluster in their stored form.
+    stores: Option<Kind>,
     /// Why the broker accepts nothing for now: it is low on memory or disk.
     blocked: Option<ShortStr>,
 }
@@ -25,8 +27,9 @@ pub(super) struct Publisher {
 impl Publisher {
     pub(super) async fn open(plan: &LinkPlan, connector: &Connector, uri: &Uri) -> Result<Self, LinkError> {
         let (name, to) = (plan.key.to_string(), &plan.target.to);
-        let brings = plan.source.site.is_some();
-        let connector = if brings { connector.bringing_origins() } else { connector.clone() };
+        let stores =
+            Some(plan.key.kind).filter(|kind| matches!(kind, Kind::Site | Kind::SiteQueue | Kind::QueueFederation));
+        let connector = if stores.is_some() { connector.bringing_origins() } else { connector.clone() };
         let confirms = plan.ack == AckMode::OnConfirm;
         let client = endpoints::open_target(&connector, uri, &name, to, confirms).await.map_err(LinkError::target)?;
         let (exchange, routing_key, mandatory) = match to {
@@ -37,7 +40,7 @@ impl Publisher {
                 (name.as_deref().map(ShortStr::truncated), key.as_deref().map(ShortStr::truncated), false)
             }
         };
-        Ok(Self { client, exchange, routing_key, mandatory, blocked: None })
+        Ok(Self { client, exchange, routing_key, mandatory, stores, blocked: None })
     }
 }
 
@@ -47,6 +50,9 @@ impl Target for Publisher {
     }
 
     fn prepare(&mut self, delivery: Delivery, marks: &Marks) -> Option<Delivery> {
+        if let Some((kind, exchange)) = self.stores.zip(self.exchange.as_ref()) {
+            return stored::prepare(delivery, marks, kind, (exchange, self.routing_key.as_ref()));
+        }
         let mut delivery = if delivery.is_amqp10 { amqp10::to_091(delivery) } else { delivery };
         delivery.properties = marks.apply(&delivery.properties, delivery.redelivered)?;
         if let Some(exchange) = &self.exchange {

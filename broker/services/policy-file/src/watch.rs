@@ -43,12 +43,12 @@ const HASH_FILE: &str = "policy-file.seen";
 /// The name of the alarm for a file that is not in effect.
 const ALARM: &str = "policy-file";
 
-/// Whether the catalog differs from the file only because of the upgrade to version 8. The upgrade removes
-/// the policies of vhosts that do not exist, and does not add the settings that version 7 ignored.
+/// Whether the catalog differs from the file only because of an upgrade. The upgrade to version 8 removes
+/// the policies of vhosts that do not exist, and no upgrade adds the settings that earlier versions ignored.
 fn is_left_by_upgrade(catalog: &State, file: &[Policy]) -> bool {
     let present: Vec<Policy> = file.iter().filter(|policy| catalog.vhost(&policy.vhost).is_ok()).cloned().collect();
     !same_policies(catalog, file, catalog.version())
-        && [(&present[..], catalog.version()), (&present, 7), (file, 7)]
+        && [(&present[..], catalog.version()), (&present, 7), (file, 7), (file, 8)]
             .into_iter()
             .any(|(policies, version)| same_policies(catalog, policies, version))
 }
@@ -104,7 +104,7 @@ struct Watcher {
     /// Why the file is not in effect, in one line.
     problem: Option<String>,
     /// Whether the file was checked since the catalog removed orphaned policies.
-    checked_after_upgrade: bool,
+    checked_version: u32,
 }
 
 impl Watcher {
@@ -112,15 +112,7 @@ impl Watcher {
         let hash_file = data.join(HASH_FILE);
         let handled =
             std::fs::read_to_string(&hash_file).ok().and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        Self {
-            path,
-            hash_file,
-            text: None,
-            handled,
-            reload_requested: false,
-            problem: None,
-            checked_after_upgrade: false,
-        }
+        Self { path, hash_file, text: None, handled, reload_requested: false, problem: None, checked_version: 0 }
     }
 
     /// Reads the file; `None` while it is being written.
@@ -168,7 +160,8 @@ impl Watcher {
     async fn apply_if_changed(&mut self, cluster: &dyn CatalogAccess, file: &PolicyFile, hash: u64) {
         let path = self.path.display().to_string();
         let is_upgraded = cluster.catalog().deletes_policies_with_vhost();
-        let may_restore = is_upgraded && !self.checked_after_upgrade && self.handled == Some(hash);
+        let version = cluster.catalog().version();
+        let may_restore = is_upgraded && self.checked_version != version && self.handled == Some(hash);
         let (handled, reload_requested) = (self.handled, self.reload_requested);
         // This is evaluated again if the policies change before the file is applied.
         let is_due = |catalog: &State| {
@@ -194,7 +187,7 @@ impl Watcher {
             }
         }
         self.reload_requested = false;
-        self.checked_after_upgrade = is_upgraded;
+        self.checked_version = version;
         if self.handled != Some(hash) {
             self.remember(hash);
         }

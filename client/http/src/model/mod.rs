@@ -78,6 +78,9 @@ pub struct ClusterView {
     /// Shovels and upstreams without an owner that reach another virtual host with the operator's rights.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unowned_links: Vec<String>,
+    /// Descriptions of the objects that the mode of their policy does not support.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mode_conflicts: Vec<String>,
 }
 
 /// One node of the cluster.
@@ -393,6 +396,9 @@ pub struct Outbound {
     pub connected: bool,
     /// Messages that the site may not have yet.
     pub lag: u64,
+    /// Messages that a limit of the buffer has discarded, so that the site will never receive them.
+    #[serde(default)]
+    pub dropped: u64,
     /// Messages per second that the site has fetched recently.
     pub rate: f64,
 }

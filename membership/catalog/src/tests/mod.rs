@@ -87,6 +87,7 @@ pub(super) fn policy(name: &str, pattern: &str, priority: i64, replicas: Replica
         consumer_timeout: None,
         delayed_retry: Default::default(),
         keeps_dead_letters: false,
+        allows_single_copy: false,
         distribution: Default::default(),
         trace: false,
         prepared: None,

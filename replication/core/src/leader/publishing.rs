@@ -137,10 +137,11 @@ impl Leader {
         let (span, time) = (message.span(), state.wall.max(state.log.time()));
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
         let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
-        // Messages that come back from a backup were all in the queue, whatever their keys.
+        // Messages from a backup, and those that move between sites, were in a queue before, whatever their keys.
+        let is_new = session.kind != SessionKind::Restore && history.is_none();
         let is_known = |(key, _): &(Key, u64)| {
             let is_committed = !terms.released.contains(key) && state.queue_state.keys().holds(*key, time);
-            session.kind != SessionKind::Restore && (is_committed || self.keys.holds(*key, time))
+            is_new && (is_committed || self.keys.holds(*key, time))
         };
         let is_duplicate = keys.iter().any(is_known);
         let verdict = match &producer {

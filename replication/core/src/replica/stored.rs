@@ -53,7 +53,7 @@ impl Replica {
     /// Does nothing if the replica is lost, because a valid checkpoint would hide that from the next process, or if
     /// its state is ahead of the disk, in which case a checkpoint is already being written.
     pub fn rewrite_checkpoint(&mut self, clock: Clock, out: &mut Vec<Action>) {
-        if !self.stopped && !self.state.damaged.is_lost() && self.commit() <= self.durable() {
+        if !self.state.damaged.is_lost() && self.commit() <= self.durable() {
             let now = self.at(clock);
             self.state.take_checkpoint(now, Index(0), out);
         }

@@ -12,27 +12,31 @@ use super::SegmentId;
 use super::file::{PAGE, path};
 use crate::database::Database;
 use crate::keys::Stored;
+use crate::view::View;
 
 impl Database {
     /// Evicts those of these entries that are in segments, up to about `max_bytes` of the log.
     pub fn evict_entries(&self, queue: QueueId, indexes: Range<Index>, max_bytes: usize) {
         let (mut bytes, mut open) = (0, None::<(SegmentId, File)>);
-        let _ = self.logs.locations(queue, indexes.start.0..indexes.end.0, |_, stored| match stored {
-            _ if bytes >= max_bytes => {}
-            Stored::Inline(entry) => bytes += entry.len(),
-            Stored::At(location) => {
-                bytes += location.length as usize;
-                if open.as_ref().is_none_or(|(segment, _)| *segment != location.segment) {
-                    let file = File::open(path(&self.logs.segments.directory, location.segment));
-                    open = file.ok().map(|file| (location.segment, file));
-                }
-                // The kernel keeps pages that the range covers only in part.
-                let start = location.offset - location.offset % PAGE as u64;
-                let end = (location.offset + u64::from(location.length)).next_multiple_of(PAGE as u64);
-                if let Some((_, file)) = &open {
-                    let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+        let _ = View::new(&self.logs.db).walk(queue, indexes.start.0..indexes.end.0, |_, stored| {
+            match stored {
+                Stored::Missing | Stored::Unreadable(_) => {}
+                Stored::Inline(entry) => bytes += entry.len(),
+                Stored::At(location) => {
+                    bytes += location.length as usize;
+                    if open.as_ref().is_none_or(|(segment, _)| *segment != location.segment) {
+                        let file = File::open(path(&self.logs.segments.directory, location.segment));
+                        open = file.ok().map(|file| (location.segment, file));
+                    }
+                    // The kernel keeps pages that the range covers only in part.
+                    let start = location.offset - location.offset % PAGE as u64;
+                    let end = (location.offset + u64::from(location.length)).next_multiple_of(PAGE as u64);
+                    if let Some((_, file)) = &open {
+                        let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+                    }
                 }
             }
+            Ok(bytes < max_bytes)
         });
     }
 

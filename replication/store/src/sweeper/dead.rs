@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn a_compaction_rewrites_few_live_bytes_per_dead_byte() {
         assert_eq!(grouped([0..100, 5_000..5_100]), [0..100, 5_000..5_100]);
-        assert_eq!(grouped((0..10).map(|nth| nth * 3..nth * 3 + 1).chain([90..99])), [0..28, 90..99]);
+        assert_eq!(grouped((0..10).map(|nth| nth * 3..nth * 3 + 1).chain(std::iter::once(90..99))), [0..28, 90..99]);
         assert_eq!(grouped((0..100).map(|nth| nth * 10..nth * 10 + 1)), []);
         assert_eq!(grouped([0..1_000, 1_020..1_021, 2_000..2_010]), [0..1_000, 2_000..2_010]);
     }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use super::links::ForLink;
 use rand::distr::{Alphanumeric, SampleString};
 use warren_amqp::{FieldTable, ShortStr};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::{Consuming, Granted};
 use warren_broker::{consumer_timeout, direct};
 use warren_convert::amqp091::origin;
+use warren_convert::stored;
 use warren_message::RemoteQueue;
 use warren_queue_messages::{ConsumerSpec, Flow, Standing};
 use warren_replication::types::QueueId;
@@ -43,7 +45,7 @@ pub(super) struct Consumer {
     pub(super) is_browser: bool,
     pub(super) prefetch: u32,
     /// The queue's identity among sites, if the consumer asked for the origins of its messages.
-    pub(super) origin: Option<RemoteQueue>,
+    pub(super) link: Option<ForLink>,
     exclusive: bool,
     arguments: FieldTable,
 }
@@ -110,10 +112,12 @@ impl Channel {
         let consuming = Consuming { queue: &queue_name, arguments: &parsed, no_ack, prefetch, shares_prefetch };
         let Granted { queue, priority, reading, is_browser, selector, site, cancel_on_failover } =
             ctx.operate(|operations| operations.consume(consuming))?;
-        let wants_origins = arguments.get(origin::HEADER).is_some_and(|value| value.as_bool() == Some(true));
-        let origin = (wants_origins || site.is_some())
-            .then(|| RemoteQueue::new(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue.0));
-        self.marks_origins |= origin.is_some();
+        let wants = |argument| arguments.get(argument).is_some_and(|value| value.as_bool() == Some(true));
+        let link = (wants(origin::HEADER) || site.is_some()).then(|| ForLink {
+            queue: RemoteQueue::new(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue.0),
+            is_stored: wants(stored::HEADER) && ctx.access.visitor.is_some(),
+        });
+        self.marks_origins |= link.is_some();
         let number = ctx.clients.next_request_id();
         if let Some(reading) = reading.as_ref().filter(|_| !is_browser) {
             self.streams.add(number, (queue, &queue_name), reading.from, prefetch, selector.clone());
@@ -136,7 +140,7 @@ impl Channel {
         self.consumer_tags.insert(tag.clone(), number);
         self.consumers.insert(
             number,
-            Consumer { tag, queue, queue_name, no_ack, is_browser, prefetch, origin, exclusive, arguments },
+            Consumer { tag, queue, queue_name, no_ack, is_browser, prefetch, link, exclusive, arguments },
         );
         if !no_ack {
             self.start_timing(ctx, queue, Some((number, consumer_timeout::of_arguments(&parsed))));

@@ -1,8 +1,7 @@
 //! Passes messages from queues and streams to the client, as deliveries to consumers or as the results of gets.
 
 use warren_broker::delivery;
-use warren_convert::amqp091::origin;
-use warren_message::{Format, Message, RemoteQueue};
+use warren_message::{Format, Message};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
@@ -91,22 +90,6 @@ impl Channel {
             delivery::prepare(message, delivery_count, &mut self.scratch);
         } else if message.envelope.format() != Format::AMQP_10 {
             delivery::prepare(message, None, &mut self.scratch);
-        }
-    }
-
-    /// Adds the message's position in its queue to its headers. Links of other sites deduplicate by it
-    /// (REPLICATION.md §4.8).
-    pub(super) fn mark_origin(
-        &self,
-        message: &mut Message,
-        consumer: u64,
-        from: QueueId,
-        (offset, floor): (Offset, Offset),
-    ) {
-        if let Some(queue) = self.consumers.get(&consumer).and_then(|consumer| consumer.origin) {
-            // Each partition numbers its messages separately.
-            let queue = RemoteQueue { queue: from.0, ..queue };
-            message.properties = origin::write(&queue, &message.properties, offset.0, floor.0);
         }
     }
 

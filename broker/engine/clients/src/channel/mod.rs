@@ -16,6 +16,7 @@ mod consume;
 mod credit;
 mod deliver;
 mod direct_reply;
+mod links;
 mod mqtt;
 mod positions;
 mod prefetch;
@@ -260,11 +261,13 @@ impl Channel {
             ToChannel::Refused(queue, ranges) => self.on_publish_answer(ctx, queue, &ranges, false),
             ToChannel::Missed(queue, ranges) => self.on_missed(ctx, sink, queue, &ranges),
             ToChannel::Deliver { queue, consumer, offset, floor, redelivered, reservation, count, mut message } => {
-                self.prepare(&mut message, count);
                 if self.marks_origins {
                     // A reserved message is identified by the number of its reservation (REPLICATION.md §4.9).
-                    let position = reservation.map_or((offset, floor), |to| (Offset(to.number), Offset(to.floor)));
-                    self.mark_origin(&mut message, consumer, queue, position);
+                    let (number, lowest) =
+                        reservation.map_or((offset, floor), |to| (Offset(to.number), Offset(to.floor)));
+                    self.prepare_for(consumer, &mut message, count, (queue, number, lowest));
+                } else {
+                    self.prepare(&mut message, count);
                 }
                 self.on_arrival(
                     ctx,

@@ -84,7 +84,10 @@ impl Channel {
     /// # Errors
     /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it.
     pub fn publish(&mut self, ctx: &mut Context, sink: &mut impl Sink, publish: Publish) -> Result<(), ChannelError> {
-        let routed = self.route(ctx, publish, None)?;
+        let routed = match self.session.kind {
+            SessionKind::SiteLink => self.route_stored(ctx, publish)?,
+            _ => self.route(ctx, publish, None)?,
+        };
         self.submit(ctx, sink, routed)
     }
 

@@ -226,7 +226,7 @@ mod tests {
     use warren_replication::recovery::Recovery;
     use warren_replication::replica::Replica;
     use warren_replication::settings::Settings;
-    use warren_replication::step::{Action, Event, Proposal, Write};
+    use warren_replication::step::{Action, Event, Proposal};
     use warren_replication::types::{
         Assignment, Boot, Clock, Epoch, Incarnation, Index, Moment as Instant, NodeId, Process, Session, Version,
     };

@@ -143,7 +143,10 @@ impl Operations<'_> {
         if self.catalog.partitioning(queue).count() > 1 {
             return Err(OperationError::PreconditionFailed(format!("{resource}: {}", Obstacle::MultiActive)));
         }
-        if !sites::shares_queue(self.catalog, &self.access.vhost, consuming.queue, site) {
+        // The link of a queue that is no longer shared still has to fetch what is reserved for its site.
+        let is_retiring =
+            self.priority(consuming)? == sites::ONLY_RESERVED && !sites::lost(self.catalog).contains(site);
+        if !is_retiring && !sites::shares_queue(self.catalog, &self.access.vhost, consuming.queue, site) {
             return Err(OperationError::PreconditionFailed(format!(
                 "no multi-active policy shares {resource} with site '{site}', or that site is marked as lost"
             )));

@@ -341,6 +341,7 @@ impl Operations<'_> {
             live: live.to_vec(),
         };
         self.catalog.check_declare_queue(&declare).map_err(OperationError::from)?;
+        super::topology::refuse(self.catalog.policies().declaration_conflict(&declare))?;
         Ok(declare)
     }
 }

@@ -1,5 +1,6 @@
 //! Declares, deletes and binds exchanges and queues.
 
+use warren_catalog::links::{self, LinkConflict};
 use warren_catalog::{
     Bind, Binding, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, ExchangeKind, Owner, Refusal,
     State, Verb,
@@ -58,6 +59,10 @@ impl Operations<'_> {
         let resource = self.access.exchange(&declare.name);
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         self.access.check_passing_on(self.catalog, &resource, &declare.arguments, "alternate-exchange")?;
+        self.check_tap(&declare)?;
+        if self.catalog.exchange(&declare.vhost, &declare.name).is_err() && !declare.internal {
+            refuse(self.catalog.policies().exchange_conflict(&declare.vhost, &declare.name, declare.kind))?;
+        }
         let is_there = self.catalog.exchange(&declare.vhost, &declare.name).is_ok_and(|exchange| {
             exchange.kind == declare.kind
                 && exchange.durable == declare.durable
@@ -66,6 +71,20 @@ impl Operations<'_> {
                 && exchange.arguments == declare.arguments
         });
         Ok((!is_there).then_some(Command::DeclareExchange(declare)))
+    }
+
+    /// A tap needs the permissions of a binding to its source. Only a topic tap can be held to topic permissions.
+    fn check_tap(&self, declare: &DeclareExchange) -> Result<(), OperationError> {
+        let Some(source) = links::tapped(&declare.arguments) else { return Ok(()) };
+        if source.is_empty() {
+            return Err(Refusal::DefaultExchange.into());
+        }
+        let resource = self.access.exchange(source);
+        self.access.check(self.catalog, Verb::Read, &resource)?;
+        if declare.kind != ExchangeKind::Topic && self.access.limits_topics(self.catalog, source) {
+            return Err(OperationError::AccessRefused(format!("topic permissions forbid reading all of {resource}")));
+        }
+        Ok(())
     }
 
     /// Deletes an exchange, if there is one.
@@ -94,6 +113,7 @@ impl Operations<'_> {
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         let Ok((id, queue)) = self.catalog.queue_named(&declare.vhost, &declare.name) else {
             self.catalog.check_room(&declare.vhost, &declare.name)?;
+            refuse(self.catalog.policies().declaration_conflict(&declare))?;
             warren_catalog::streams::check_compaction(&resource, &declare.arguments)?;
             selectors::check_queue(self.catalog, &resource, &declare.arguments)?;
             self.access.check_passing_on(self.catalog, &resource, &declare.arguments, "x-dead-letter-exchange")?;
@@ -133,6 +153,10 @@ impl Operations<'_> {
     pub fn bind(&self, bind: Bind) -> Result<Change, OperationError> {
         let destination = self.destination(&bind, true)?;
         self.check_source(&bind)?;
+        let tap = self.catalog.exchange(&bind.vhost, &bind.exchange).ok();
+        if let Some(source) = tap.and_then(|tap| links::tapped(&tap.arguments)) {
+            self.check_source(&Bind { exchange: source.to_owned(), ..bind.clone() })?;
+        }
         filter_of(&bind.arguments).map(check_filter).transpose()?;
         // If both ends are missing, RabbitMQ reports the source.
         let source = self.catalog.exchange(&bind.vhost, &bind.exchange)?;
@@ -220,6 +244,12 @@ impl Operations<'_> {
         }
         Ok(())
     }
+}
+
+/// Fails for a new object that the mode of its policy does not support.
+pub(super) fn refuse(conflict: Option<LinkConflict>) -> Result<(), OperationError> {
+    let refused = conflict.filter(|conflict| conflict.is_refused);
+    refused.map_or(Ok(()), |conflict| Err(OperationError::PreconditionFailed(conflict.to_string())))
 }
 
 fn binding(bind: &Bind, destination: Destination) -> Binding {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
+use warren_catalog::links;
 use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, Queue, State};
 use warren_mqtt::topic::{self, TopicTree};
 use warren_replication::types::QueueId;
@@ -33,6 +34,8 @@ struct Vhost {
     /// The queues by name, for the default exchange.
     queues: FxHashMap<Box<str>, QueueId>,
     exchanges: FxHashMap<Box<str>, Exchange>,
+    /// The names of the [taps](links), by the names of their sources.
+    taps: FxHashMap<Box<str>, BTreeSet<Box<str>>>,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,8 @@ struct Exchange {
     reschedules: bool,
     /// The stream in which a recent-history exchange keeps its messages.
     history: Option<QueueId>,
+    /// Its source, if it is a tap.
+    tap_of: Option<Box<str>>,
 }
 
 #[derive(Debug)]
@@ -82,6 +87,7 @@ impl Exchange {
         };
         Self {
             kind,
+            tap_of: links::tapped(&declared.arguments).filter(|_| state.serves_links()).map(Into::into),
             subscriptions: TopicTree::default(),
             chains: BTreeMap::new(),
             alternate: alternate.map(Into::into),
@@ -153,18 +159,19 @@ impl Exchange {
     }
 
     /// Adds the queues and exchanges that a message reaches from here. `add_direct` adds its direct subscribers, and returns
-    /// whether there are any. If the message reaches nothing, it goes to the alternate exchange.
+    /// whether there are any. If the message reaches nothing, it goes to the alternate exchange. Returns false if the
+    /// exchange holds the message back.
     fn route<'a>(
         &'a self,
         message: &Routed<'_>,
         localities: &RwLock<Localities>,
         found: &mut Found<'a>,
         add_direct: impl FnOnce() -> bool,
-    ) {
+    ) -> bool {
         if let Some(room) = self.waiting_room.filter(|_| message.is_delayed() || self.reschedules && message.is_order())
         {
             found.queues.push(room);
-            return;
+            return false;
         }
         found.queues.extend(self.history.filter(|_| message.is_for_history()));
         let before = (found.queues.len(), found.exchanges.len());
@@ -183,19 +190,41 @@ impl Exchange {
         {
             self.subscriptions.for_matching_filters(topic, |targets| targets.add_to(found));
         }
-        if !add_direct() && (found.queues.len(), found.exchanges.len()) == before {
+        // A policy for all exchanges must not collect the messages that a link does not want.
+        if !add_direct() && (found.queues.len(), found.exchanges.len()) == before && self.tap_of.is_none() {
             found.exchanges.extend(self.alternate.as_deref());
         }
+        true
     }
 }
 
 impl Vhost {
     /// Compiles the exchanges of a vhost, without bindings.
     fn with(state: &State, vhost: &str, exchanges: &BTreeMap<String, Declared>) -> Self {
-        let compiled = exchanges.iter().map(|(name, declared)| {
-            (name.as_str().into(), Exchange::new(state, declared, state.alternate_of(vhost, name, declared)))
-        });
-        Self { exchanges: compiled.collect(), is_traced: Metadata::of(state, vhost).tracing, ..Self::default() }
+        let mut compiled = Self { is_traced: Metadata::of(state, vhost).tracing, ..Self::default() };
+        for (name, declared) in exchanges {
+            compiled.insert(name, Exchange::new(state, declared, state.alternate_of(vhost, name, declared)));
+        }
+        compiled
+    }
+
+    fn insert(&mut self, name: &str, exchange: Exchange) {
+        self.remove(name);
+        if let Some(source) = &exchange.tap_of {
+            self.taps.entry(source.clone()).or_default().insert(name.into());
+        }
+        self.exchanges.insert(name.into(), exchange);
+    }
+
+    fn remove(&mut self, name: &str) {
+        let Some(source) = self.exchanges.remove(name).and_then(|exchange| exchange.tap_of) else { return };
+        if self.taps.get_mut(&source).is_some_and(|taps| taps.remove(name) && taps.is_empty()) {
+            self.taps.remove(&source);
+        }
+    }
+
+    fn taps_of(&self, source: &str) -> impl Iterator<Item = &str> {
+        self.taps.get(source).into_iter().flatten().map(|name| &**name)
     }
 
     fn bind(&mut self, source: &str, key: &str, arguments: &Arguments, destination: &Destination) {
@@ -261,12 +290,12 @@ impl Table {
             Change::Exchange { vhost, name } => {
                 if let (Some(table), Ok(made)) = (self.0.get_mut(vhost.as_str()), state.exchange(vhost, name)) {
                     let alternate = state.alternate_of(vhost, name, made);
-                    table.exchanges.insert(name.as_str().into(), Exchange::new(state, made, alternate));
+                    table.insert(name, Exchange::new(state, made, alternate));
                 }
             }
             Change::ExchangeDeleted { vhost, name } => {
                 if let Some(table) = self.0.get_mut(vhost.as_str()) {
-                    table.exchanges.remove(name.as_str());
+                    table.remove(name);
                 }
             }
             Change::Bound(bound) => {
@@ -332,6 +361,7 @@ impl Table {
                 return true;
             }
             ahead.extend(exchange.chains.keys().map(|name| &**name).chain(exchange.alternate.as_deref()));
+            ahead.extend(vhost.taps_of(name));
         }
         false
     }
@@ -359,7 +389,9 @@ impl Table {
             if let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) {
                 let add_direct =
                     || subscribers.find(vhost_name, name, || message.topic()).map(|it| scopes.push(it)).is_some();
-                exchange.route(&message, localities, &mut found, add_direct);
+                if exchange.route(&message, localities, &mut found, add_direct) {
+                    found.exchanges.extend(vhost.taps_of(name));
+                }
             }
         }
         found.queues.sort_unstable();

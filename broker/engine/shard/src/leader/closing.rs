@@ -57,7 +57,11 @@ impl Leader {
             return Closing::InUse;
         }
         let rests = self.queue.as_ref().is_some_and(|queue| queue.has_resting());
-        if if_empty && (counts.ready + self.moves.deferred() > 0 || rests || coming || self.intake.has_more()) {
+        // A link may have cancelled its consumer and still hold messages.
+        let is_held = self.rules.is_link_buffer && counts.unacked > 0;
+        if if_empty
+            && (is_held || counts.ready + self.moves.deferred() > 0 || rests || coming || self.intake.has_more())
+        {
             return Closing::NotEmpty;
         }
         self.close_now(log.clock.now);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use warren_queue_messages::{QueueMessage, ToEntry};
-use warren_replication::step::{Action, Conflict};
+use warren_replication::step::{Action, Conflict, Proposal};
 use warren_replication::types::{Damage, Index, Process};
 
 use super::leading::Leading;
@@ -60,6 +60,10 @@ impl LocalQueue {
             }
             Action::Offer { to, end } => turn.effects.requests.push((self.queue, CatalogRequest::Offer { to, end })),
             Action::Leading => {
+                if self.rules.format_4 && !self.rules.standby {
+                    let proposal = Proposal::NumberByTime { offsets: self.rules.is_link_buffer };
+                    copy.replica.propose(turn.cluster.clock(), proposal, turn.actions);
+                }
                 let inherited = copy.replica.last().index;
                 let epoch = self.assignment.as_ref().map(|assignment| assignment.epoch).unwrap_or_default();
                 let totals = Totals::of(&copy.replica);

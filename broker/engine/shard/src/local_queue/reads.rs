@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use warren_replication::record;
 use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, Offset, QueueId};
 

@@ -94,6 +94,10 @@ pub(super) async fn negotiate(
         server.early_links.record(&properties, peer.address.ip());
     }
     let tuning = tune(wire, server.settings.tuning).await?;
+    if handshake.peer().is_none() {
+        // The node's own links add to headers that may already fill a frame.
+        wire.frames.set_frame_max(u32::MAX);
+    }
     let open = match wire.next_method().await? {
         Method::ConnectionOpen(open) => open,
         other => return Err(unexpected(&other, "opening")),
@@ -170,12 +174,15 @@ fn certificate_user(handshake: &Handshake) -> Option<&str> {
 fn start(server: &AmqpServer, handshake: &Handshake) -> (connection::Start, bool) {
     let (broker, cluster) = (handshake.clients().broker(), &handshake.clients().settings().cluster_name);
     let drained = !sites::drained(&broker.catalog()).is_empty();
-    let resumes = broker.catalog().resumes_sessions();
+    let features = {
+        let catalog = broker.catalog();
+        (catalog.resumes_sessions(), catalog.serves_links())
+    };
     let is_early_link = handshake.peer().is_some_and(|peer| server.early_links.contains(peer.address.ip()));
     let start = connection::Start {
         version_major: 0,
         version_minor: 9,
-        server_properties: server_properties::build(&server.settings, cluster, drained, resumes, is_early_link),
+        server_properties: server_properties::build(&server.settings, cluster, drained, features, is_early_link),
         mechanisms: match handshake.peer() {
             Some(_) => sasl::mechanisms(&server.settings, certificate_user(handshake)),
             // The node's own links send PLAIN, and their credentials are ignored.

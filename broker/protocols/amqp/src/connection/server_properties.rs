@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_amqp::{FieldTable, Sequence, Value};
 use warren_broker::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, says};
-use warren_broker::sites::DRAINED;
+use warren_broker::sites::{DRAINED, SERVES_LINKS};
 
 use super::Settings;
 
@@ -21,12 +21,12 @@ const BROKER_VERSION: &str = "broker_version";
 const RECONNECT_WINDOW: Duration = Duration::from_secs(300);
 
 /// The properties for one client. `drained`: this site rejects clients. `resumes`: all nodes support publisher sessions.
-/// `to_early_link`: the client may be a link of an early release.
+/// `serves_links`: see [`SERVES_LINKS`]. `to_early_link`: the client may be a link of an early release.
 pub(super) fn build(
     settings: &Settings,
     cluster: &str,
     drained: bool,
-    resumes: bool,
+    (resumes, serves_links): (bool, bool),
     to_early_link: bool,
 ) -> FieldTable {
     let capabilities = [
@@ -52,6 +52,7 @@ pub(super) fn build(
         ("platform", Value::text(format!("Rust on {}", std::env::consts::OS))),
         ("information", Value::from("Licensed under the Apache License 2.0")),
         (DRAINED, Value::from(drained)),
+        (SERVES_LINKS, Value::from(serves_links)),
         (Sequence::OFFERED, Value::from(resumes)),
     ])
 }

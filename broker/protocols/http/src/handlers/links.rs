@@ -84,7 +84,7 @@ fn ends(plan: &LinkPlan) -> BTreeMap<String, String> {
             tell("src_exchange", name);
             tell("src_exchange_key", key);
         }
-        (None, From::Federated { exchange, queue, .. }) => {
+        (None, From::Federated(warren_links::Federated { exchange, queue, .. })) => {
             tell("src_exchange", exchange);
             tell("src_queue", &queue.name);
         }

@@ -22,6 +22,9 @@ use crate::listing::Listing;
 use crate::request::Query;
 use crate::state::Api;
 
+/// The most conflicts between objects and modes that a status lists.
+const MAX_CONFLICTS: usize = 20;
+
 /// Query parameters of the list of nodes.
 pub(crate) const LINKS: &[Field] =
     &[optional("links", Kind::Flag, "include the state and latency of links between nodes")];
@@ -65,6 +68,7 @@ fn view(api: &Api) -> ClusterView {
         outage,
         nodes,
         unowned_links: Vec::new(),
+        mode_conflicts: Vec::new(),
     }
 }
 
@@ -141,7 +145,12 @@ pub(crate) async fn list(
             let unowned = warren_links::unowned_across_vhosts(&catalog).filter(|key| user.sees(&catalog, &key.vhost));
             unowned.map(|key| format!("{} '{}' in vhost '{}'", key.component, key.name, key.vhost)).collect()
         };
-        return Ok(axum::Json(ClusterView { unowned_links, ..view(&api) }).into_response());
+        let mode_conflicts = {
+            let catalog = api.cluster.catalog();
+            let conflicts = catalog.link_conflicts(catalog.policies()).into_iter();
+            conflicts.filter(|it| user.sees(&catalog, &it.vhost)).take(MAX_CONFLICTS).map(|it| it.to_string()).collect()
+        };
+        return Ok(axum::Json(ClusterView { unowned_links, mode_conflicts, ..view(&api) }).into_response());
     }
     user.require(Tag::Monitoring)?;
     let mut rows = rows(&api, &user).await;

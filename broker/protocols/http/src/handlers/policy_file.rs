@@ -1,5 +1,6 @@
 //! Policies as a whole: the set in effect, why a queue has its plan, and a new set from a file.
 
+use std::collections::BTreeSet;
 use std::path::Path as FilePath;
 
 use axum::Json;
@@ -9,9 +10,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use warren_broker::sites;
+use warren_catalog::links::LinkConflict;
+use warren_catalog::policies::Policies;
 use warren_catalog::policies::Policies;
 use warren_catalog::standby;
-use warren_catalog::{Command, Node};
+use warren_catalog::{Command, Node, State};
 use warren_http_client::model::{
     Explanation, HealthView, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText,
 };
@@ -112,9 +115,20 @@ pub(crate) async fn apply(
 ) -> Result<Json<PoliciesApplied>, ApiError> {
     let PolicyText { file, text } = parse_json(&body)?;
     let policies = parse(&file, text)?;
+    if let Some(conflict) = new_conflict(&api.cluster.catalog(), &policies) {
+        return Err(ApiError::bad_request(format!("{conflict}; narrow the policy's `pattern` or `apply-to`")));
+    }
     let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies).await?;
     tracing::info!(file, revision = applied.revision, changed = applied.changed, "policies applied over HTTP");
     Ok(Json(applied))
+}
+
+/// The first existing object that these policies would put into a mode that does not support it.
+fn new_conflict(catalog: &State, policies: &[Policy]) -> Option<LinkConflict> {
+    let known = catalog.link_conflicts(catalog.policies());
+    let known: BTreeSet<_> = known.iter().filter(|it| it.is_refused).map(|it| (&it.vhost, &it.object)).collect();
+    let mut conflicts = catalog.link_conflicts(&Policies::new(0, policies.to_vec())).into_iter();
+    conflicts.find(|it| it.is_refused && !known.contains(&(&it.vhost, &it.object)))
 }
 
 /// Parses the text of a policy file that a client has read.

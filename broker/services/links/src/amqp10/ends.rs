@@ -102,6 +102,16 @@ impl Publisher {
     }
 }
 
+/// The error conditions with which a broker rejects the message itself, as opposed to any message for now.
+const PERMANENT: [&str; 6] = [
+    "amqp:decode-error",
+    "amqp:invalid-field",
+    "amqp:not-allowed",
+    "amqp:not-implemented",
+    "amqp:precondition-failed",
+    "amqp:link:message-size-exceeded",
+];
+
 impl Target for Publisher {
     fn connection(&mut self) -> &mut dyn Connection {
         self.sender.connection()
@@ -133,13 +143,22 @@ impl Target for Publisher {
     }
 
     fn publish(&mut self, delivery: &Delivery) -> Result<(), LinkError> {
-        self.sender.send(&delivery.properties, delivery.body.clone()).map_err(LinkError::target)
+        // Sending only encodes, so it fails only for a message that is too large.
+        self.sender
+            .send(&delivery.properties, delivery.body.clone())
+            .map_err(|error| LinkError::Rejected(error.to_string()))
     }
 
     fn next(&mut self) -> Result<Option<Answer>, LinkError> {
         let Some(Outcome { numbers, state }) = self.sender.next_outcome().map_err(LinkError::target)? else {
             return Ok(None);
         };
+        if let DeliveryState::Rejected(rejected) = &state
+            && let Some(error) = rejected.error.as_ref().map(ToString::to_string)
+            && PERMANENT.iter().any(|condition| error.contains(condition))
+        {
+            return Err(LinkError::Rejected(error));
+        }
         self.refusal = Some(state).filter(|state| *state != DeliveryState::Accepted);
         Ok(Some(Answer { sequences: numbers, taken: self.refusal.is_none() }))
     }

@@ -1,0 +1,82 @@
+//! Finds the messages for which the target closes the connection, and keeps them from blocking the others. Does no I/O.
+//!
+//! After such a close, every message that was in flight is a *suspect* and is published alone. A message that fails alone is
+//! *parked*: it stays unacknowledged at the source, and becomes a suspect again after a pause.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::ends::Delivery;
+
+/// The limits on parked messages. Beyond them, the cause is unlikely to be in the messages.
+const MAX_PARKED: usize = 100;
+const MAX_PARKED_BYTES: u64 = 256 << 20;
+/// The first and the longest pause. Each retry costs a new connection.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct Quarantine {
+    suspects: VecDeque<Delivery>,
+    parked: Vec<Delivery>,
+    pause: Duration,
+    retry_at: Option<Instant>,
+}
+
+impl Quarantine {
+    pub(super) fn len(&self) -> usize {
+        self.suspects.len() + self.parked.len()
+    }
+
+    pub(super) fn parked(&self) -> usize {
+        self.parked.len()
+    }
+
+    /// The size of its messages in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.suspects.iter().chain(&self.parked).map(Delivery::size).sum()
+    }
+
+    pub(super) fn suspect(&mut self, deliveries: impl IntoIterator<Item = Delivery>) {
+        self.suspects.extend(deliveries);
+        self.suspects.make_contiguous().sort_unstable_by_key(|delivery| delivery.tag);
+    }
+
+    /// Parks a message. Returns false if there are too many.
+    pub(super) fn park(&mut self, delivery: &Delivery, now: Instant) -> bool {
+        if self.parked.len() >= MAX_PARKED || self.parked.iter().map(Delivery::size).sum::<u64>() >= MAX_PARKED_BYTES {
+            return false;
+        }
+        self.parked.push(delivery.detached());
+        if self.retry_at.is_none() {
+            self.pause = (self.pause * 2).clamp(FIRST_PAUSE, MAX_PAUSE);
+            self.retry_at = Some(now + self.pause);
+        }
+        true
+    }
+
+    /// Whether a suspect has to be published before any other message.
+    pub(super) fn has_suspects(&mut self, now: Instant) -> bool {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.suspects.extend(self.parked.drain(..));
+        }
+        !self.suspects.is_empty()
+    }
+
+    pub(super) fn next_suspect(&mut self) -> Option<Delivery> {
+        self.suspects.pop_front()
+    }
+
+    /// When the parked messages are retried.
+    pub(super) const fn wake(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Drops all messages, and returns their tags and sizes.
+    pub(super) fn release(&mut self) -> Vec<(u64, u64)> {
+        let Self { suspects, parked, .. } = std::mem::take(self);
+        suspects.into_iter().chain(parked).map(|delivery| (delivery.tag, delivery.size())).collect()
+    }
+}

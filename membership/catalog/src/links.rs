@@ -1,0 +1,160 @@
+//! The objects that links of other clusters keep here, and the objects that cannot have links.
+//!
+//! A link that copies from an exchange has a *buffer*, a queue that holds its messages while it is away. If this cluster
+//! supports it, the link also has a *tap*: an internal exchange that receives every message of its source exchange. A tap
+//! refers to its source by name and is not bound to it. It therefore takes no part in the source's routing decision, and
+//! still works after the source was deleted and declared again.
+
+use std::fmt;
+
+use warren_policy::{Limits, Link, Overflow, Policy, QueueType};
+
+use super::State;
+use super::arguments;
+use super::command::DeclareQueue;
+use super::kinds::ExchangeKind;
+use super::pattern::Pattern;
+use super::policies::Policies;
+use super::queues::Queue;
+use super::topology::Exchange;
+use super::value::{Arguments, Value};
+
+/// The argument that marks a buffer, and its value. RabbitMQ's federation uses the same.
+pub const PURPOSE: (&str, &str) = ("x-internal-purpose", "federation");
+/// The argument that makes an exchange a tap. Its value is the name of the source exchange.
+pub const TAP_OF: &str = "x-warren-tap-of";
+/// The binding argument that lists the clusters through which a link has passed the binding on, latest first.
+pub const BOUND_FROM: &str = "x-bound-from";
+
+/// The exchange whose messages a queue buffers for a link; `None` if the queue is no buffer.
+#[must_use]
+pub fn buffered_exchange<'a>(name: &'a str, arguments: &Arguments) -> Option<&'a str> {
+    let (exchange, _) = name.strip_prefix("federation: ")?.split_once(" -> ")?;
+    (arguments.get(PURPOSE.0).and_then(Value::as_str) == Some(PURPOSE.1)).then_some(exchange)
+}
+
+/// The source exchange of a tap with these arguments.
+#[must_use]
+pub fn tapped(arguments: &Arguments) -> Option<&str> {
+    arguments.get(TAP_OF)?.as_str()
+}
+
+/// The limits that a policy sets for the buffer of an exchange. A pattern that also matches the exchange's own name was
+/// not written for buffers, so only its backpressure applies. Redeliveries are the link's failures and never count.
+pub(super) fn buffer_limits(policy: &Policy, exchange: &str) -> Limits {
+    let Limits { max_length, max_length_bytes, overflow, .. } = policy.limits;
+    if !Pattern::new(policy.pattern.clone()).is_match(exchange) {
+        Limits { delivery_limit: None, ..policy.limits.clone() }
+    } else if overflow == Some(Overflow::RejectPublish) {
+        Limits { max_length, max_length_bytes, overflow, ..Limits::default() }
+    } else {
+        Limits::default()
+    }
+}
+
+/// An object that the link of its policy does not support.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkConflict {
+    /// The object's virtual host.
+    pub vhost: String,
+    /// The object, such as `queue 'orders'`.
+    pub object: String,
+    /// The name of the policy.
+    pub policy: String,
+    /// The reason.
+    pub reason: &'static str,
+    /// Whether new objects and policies are refused for it. RabbitMQ accepts any federation policy, so Warren does too.
+    pub is_refused: bool,
+}
+
+impl fmt::Display for LinkConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { vhost, object, policy, reason, .. } = self;
+        write!(f, "the mode of policy '{policy}' does not support {object} in vhost '{vhost}': {reason}")
+    }
+}
+
+impl LinkConflict {
+    fn new(policy: &Policy, object: String, reason: &'static str) -> Self {
+        let is_refused = matches!(policy.link, Some(Link::Sites(_) | Link::Shovel(_)));
+        Self { vhost: policy.vhost.clone(), object, policy: policy.name.clone(), reason, is_refused }
+    }
+}
+
+impl Queue {
+    /// Whether it buffers messages for a link of another cluster.
+    #[must_use]
+    pub fn is_link_buffer(&self) -> bool {
+        buffered_exchange(&self.name, &self.arguments).is_some()
+    }
+
+    /// Whether a policy can give it a link. Other queues belong to a connection, an exchange or a link.
+    #[must_use]
+    pub fn may_have_link(&self) -> bool {
+        self.exclusive.is_none() && self.waiting_room_of.is_none() && !self.is_link_buffer()
+    }
+}
+
+impl Exchange {
+    /// Whether it routes each message to only one of its bindings.
+    #[must_use]
+    pub fn picks_one_binding(&self) -> bool {
+        use ExchangeKind::{ConsistentHash, LocalRandom, ModulusHash, Random};
+        matches!(self.routes_as(), ConsistentHash | ModulusHash | Random | LocalRandom)
+    }
+}
+
+impl Policies {
+    fn queue_conflict(&self, vhost: &str, name: &str, kind: QueueType, is_partitioned: bool) -> Option<LinkConflict> {
+        let policy = self.matching(vhost, name, kind).next()?;
+        let reason = match policy.link.as_ref()? {
+            _ if kind == QueueType::Stream => "a link removes the messages that it moves, and a stream keeps them",
+            _ if policy.prepared.is_some() => "a link would move prepared messages before they are committed",
+            Link::Sites(_) if is_partitioned => "partitioned queues cannot be shared",
+            _ => return None,
+        };
+        Some(LinkConflict::new(policy, format!("queue '{name}'"), reason))
+    }
+
+    /// The conflict between an exchange that routes as `kind` and its policy.
+    #[must_use]
+    pub fn exchange_conflict(&self, vhost: &str, name: &str, kind: ExchangeKind) -> Option<LinkConflict> {
+        let policy =
+            self.of_exchange(vhost, name).filter(|it| it.link.is_some() && kind == ExchangeKind::LocalRandom)?;
+        let reason = "x-local-random drops a message unless a queue is on the node that runs the link";
+        Some(LinkConflict::new(policy, format!("exchange '{name}'"), reason))
+    }
+
+    /// The conflict that a new queue would have with its policy. The catalog itself refuses partitions for a shared queue.
+    #[must_use]
+    pub fn declaration_conflict(&self, declare: &DeclareQueue) -> Option<LinkConflict> {
+        let DeclareQueue { vhost, name, arguments, exclusive, .. } = declare;
+        let may_have_link = !exclusive && buffered_exchange(name, arguments).is_none();
+        self.queue_conflict(vhost, name, arguments::queue_type(arguments), false).filter(|_| may_have_link)
+    }
+}
+
+impl State {
+    /// The existing objects that conflict with their links under these policies.
+    #[must_use]
+    pub fn link_conflicts(&self, policies: &Policies) -> Vec<LinkConflict> {
+        if !policies.link_anything() {
+            return Vec::new();
+        }
+        let queues = self.whole_queues().filter(|(_, queue)| queue.may_have_link()).filter_map(|(id, queue)| {
+            policies.queue_conflict(&queue.vhost, &queue.name, queue.kind(), self.partitioning(id).count() > 1)
+        });
+        let exchanges = self.vhosts().flat_map(|(vhost, contents)| {
+            let public = contents.exchanges.iter().filter(|(_, exchange)| !exchange.internal);
+            public.filter_map(move |(name, exchange)| policies.exchange_conflict(vhost, name, exchange.routes_as()))
+        });
+        queues.chain(exchanges).collect()
+    }
+
+    /// Earlier versions accepted the argument of taps without checking the permission to read the source.
+    pub(super) fn remove_unchecked_taps(&mut self) {
+        for exchange in self.vhosts.values_mut().flat_map(|vhost| vhost.exchanges.values_mut()) {
+            exchange.arguments.remove(TAP_OF);
+        }
+    }
+}
