@@ -24,7 +24,7 @@ use crate::queue_state::QueueState;
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
-use crate::types::{Damage, Index, Moment, NodeId, Position, Version};
+use crate::types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
 
 /// Which parts of this copy are damaged, and which entries are being read for other replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -118,6 +118,15 @@ impl ReplicaState {
             Ok(position) => index <= self.disk.durable() && !self.log.holds(position),
             Err(_) => true,
         })
+    }
+
+    /// Whether this replica could be elected although it lacks `entry`, which the leader has committed (§5.4). That
+    /// takes a disk that has lost synced writes. The leader's message counts as evidence only if both have applied the
+    /// same catalog `version`.
+    pub(crate) fn misses_committed(&self, version: Version, entry: Position, commit: Index) -> bool {
+        let may_lead =
+            |assignment: &Assignment| assignment.version == version && assignment.may_lead(&self.me.member());
+        entry.index <= commit && !self.log.holds(entry) && self.assignment.as_deref().is_some_and(may_lead)
     }
 
     /// Notes that an entry is damaged. Returns false if this is known already, or if the entry is

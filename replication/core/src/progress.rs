@@ -360,14 +360,20 @@ impl Progress {
 
     /// §5.3: starts the mirror anew from a checkpoint at the log's base, if it needs entries that
     /// are no longer kept or was left behind. A node in a set that counts gets no checkpoint. The
-    /// log of such a member cannot end before the base, so it must first be removed from the set.
+    /// log of such a member ends before the base only if its disk has lost entries. It is told the base, so that it
+    /// leaves the set.
     fn install(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.as_ref() else { return };
         let mut counted = assignment.isr.iter().chain(&assignment.eligible).chain(&assignment.trailing);
+        let base = state.log.base().index;
         if counted.any(|member| member.node == self.node) {
+            if self.next <= base && now.micros_since(self.asked) >= state.settings.resend {
+                let next = std::mem::replace(&mut self.next, base.next());
+                self.send(state, now, Vec::new(), out);
+                self.next = next;
+            }
             return;
         }
-        let base = state.log.base().index;
         self.forget_in_flight();
         self.phase = Phase::Installing { base };
         self.next = base.next();
@@ -402,8 +408,8 @@ impl Progress {
                 self.forget_in_flight();
                 self.next = common.next();
                 if self.linked && self.next <= state.log.last().index && !self.waits(state) {
-                    self.asked = now;
                     self.feed(state, now, out);
+                    self.asked = now;
                 } else {
                     self.send(state, now, Vec::new(), out);
                 }

@@ -36,6 +36,7 @@ fn scenario(rule: Mutation) -> Option<(&'static str, fn())> {
     }
     match rule {
         Mutation::CountOldCopy => named!(leading::a_report_of_an_earlier_copy_does_not_count),
+        Mutation::CountForeignEpoch => named!(leading::a_durable_index_of_an_older_epoch_does_not_count),
         Mutation::VouchForDamaged => {
             named!(damaging::a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resigns)
         }

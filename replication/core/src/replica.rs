@@ -221,6 +221,10 @@ impl Replica {
             MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries } => {
                 let append = Append { epoch, prev, commit, unclean, proven, entries };
                 self.obey(now, from, (epoch, version), out, |mirror, state, out| {
+                    if state.misses_committed(version, prev, commit) {
+                        state.damaged.lose(state.log.last().index.next());
+                        return state.tell_damage(now, out);
+                    }
                     mirror.on_append(state, now, from.node, append, out);
                 });
             }

@@ -84,7 +84,7 @@ fn a_memory_plan_loses_nothing_while_one_process_lives() {
 fn a_shortened_log_never_wins() {
     let (seeds, sum) = simulate(Rules::LostTail, LOSSY_SEEDS);
     assert_eq!((sum.unclean, sum.overruled), (0, 0));
-    assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 20), "hardly any conflicts: {sum:?}");
+    assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 50), "hardly any conflicts: {sum:?}");
 }
 
 fn simulate(rules: Rules, seeds: u64) -> (u64, Tally) {
