@@ -60,7 +60,7 @@ fn the_first_node_that_is_started_again_is_ready_and_says_whom_it_waits_for() {
     assert!(health.starts_with("503") && names_the_others(&health), "{health}");
     assert_eq!(cluster.json(Node(1), "/api/queues").unwrap()[0]["state"], "down");
     cluster.restart(Node(2));
-    cluster.text(Node(1), "/health").unwrap();
+    eventually("healthy", || cluster.text(Node(1), "/health"));
     assert!(cluster.down());
     first.wait().unwrap();
 }
