@@ -116,6 +116,15 @@ impl Policies {
         Some(LinkConflict::new(policy, format!("queue '{name}'"), reason))
     }
 
+    /// A policy may share a queue that already has message groups. The queue then keeps its messages.
+    fn group_conflict(&self, queue: &Queue) -> Option<LinkConflict> {
+        let policy = self.matching(&queue.vhost, &queue.name, queue.kind()).next()?;
+        (matches!(policy.link, Some(Link::Sites(_))) && self.message_groups(queue).is_some()).then(|| {
+            let reason = "sites do not share an order, so the messages of groups stay at this site";
+            LinkConflict { is_refused: false, ..LinkConflict::new(policy, format!("queue '{}'", queue.name), reason) }
+        })
+    }
+
     /// The conflict between an exchange that routes as `kind` and its policy.
     #[must_use]
     pub fn exchange_conflict(&self, vhost: &str, name: &str, kind: ExchangeKind) -> Option<LinkConflict> {
@@ -142,7 +151,9 @@ impl State {
             return Vec::new();
         }
         let queues = self.whole_queues().filter(|(_, queue)| queue.may_have_link()).filter_map(|(id, queue)| {
-            policies.queue_conflict(&queue.vhost, &queue.name, queue.kind(), self.partitioning(id).count() > 1)
+            let is_partitioned = self.partitioning(id).count() > 1;
+            let conflict = policies.queue_conflict(&queue.vhost, &queue.name, queue.kind(), is_partitioned);
+            conflict.or_else(|| policies.group_conflict(queue))
         });
         let exchanges = self.vhosts().flat_map(|(vhost, contents)| {
             let public = contents.exchanges.iter().filter(|(_, exchange)| !exchange.internal);

@@ -321,7 +321,9 @@ fn forwarded(
     fields.extend(source.uris.first().map(|uri| ("src-uri", shown(uri))));
     fields.extend(target.uris.first().map(|uri| ("dest-uri", shown(uri))));
     match &source.from {
-        From::Queue(queue) | From::Federated { queue, .. } => fields.push(("src-queue", queue.name.clone())),
+        From::Queue(queue) | From::Federated(crate::Federated { queue, .. }) => {
+            fields.push(("src-queue", queue.name.clone()))
+        }
         From::Exchange { name, key } => {
             fields.push(("src-exchange", name.clone()));
             fields.push(("src-exchange-key", key.clone()));

@@ -213,7 +213,7 @@ impl Source for Consumer {
             self.pause();
             return self.consume(None);
         }
-        let tag = self.tag.strip_prefix('+').map_or_else(|| format!("+{}", self.tag), str::to_owned);
+        let tag = self.tag.as_str().strip_prefix('+').map_or_else(|| format!("+{}", self.tag), str::to_owned);
         let consumer_tag = std::mem::replace(&mut self.tag, ShortStr::truncated(&tag));
         self.consuming = false;
         self.consume(None);

@@ -138,14 +138,15 @@ impl Leader {
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
         let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
         // Messages from a backup, and those that move between sites, were in a queue before, whatever their keys.
-        let is_new = session.kind != SessionKind::Restore && history.is_none();
+        let is_moved = session.kind != SessionKind::Restore && history.is_some();
+        let is_new = session.kind != SessionKind::Restore && !is_moved;
         let is_known = |(key, _): &(Key, u64)| {
             let is_committed = !terms.released.contains(key) && state.queue_state.keys().holds(*key, time);
             is_new && (is_committed || self.keys.holds(*key, time))
         };
         let is_duplicate = keys.iter().any(is_known);
         let verdict = match &producer {
-            _ if terms.unwanted.contains(&nth) => Verdict::Repeated(None),
+            _ if terms.unwanted.contains(&nth) && !is_moved => Verdict::Repeated(None),
             _ if origin.is_some_and(|origin| self.has_arrived(&origin)) => Verdict::Repeated(None),
             Some(producer) => self.judge(producer, &message),
             None => Verdict::New,

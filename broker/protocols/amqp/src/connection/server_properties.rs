@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn links_recognize_warren_regardless_of_the_product() {
         let says = |product| FieldTable::from([("product", Value::from(product)), ("version", Value::from("1.0.0"))]);
-        assert!(is_warren(&build(&Settings::default(), "warren", false, true, false)));
+        assert!(is_warren(&build(&Settings::default(), "warren", false, (true, true), false)));
         assert!(is_warren(&says("Warren")), "an early version");
         assert!(!is_warren(&says("RabbitMQ")));
     }

@@ -12,7 +12,6 @@ use serde::Deserialize;
 use warren_broker::sites;
 use warren_catalog::links::LinkConflict;
 use warren_catalog::policies::Policies;
-use warren_catalog::policies::Policies;
 use warren_catalog::standby;
 use warren_catalog::{Command, Node, State};
 use warren_http_client::model::{

@@ -61,12 +61,14 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView
             .filter(|(_, queue)| queue.vhost == row.vhost && sites::site_of(queue) == Some(row.site.as_str()));
         row.outbound = for_them
             .map(|(id, queue)| {
+                let reports = responses.values().filter_map(|queues| queues.as_ref().ok()?.get(&id.0));
+                let dropped = reports.flat_map(|report| report.discarded.values()).sum();
                 let queue = queues::row(&catalog, id, queue, &responses);
                 Outbound {
                     scope: "exchange".to_owned(),
                     lag: queue.ready + queue.unacked,
                     connected: queue.consumers > 0,
-                    dropped: queue.discarded.values().sum(),
+                    dropped,
                     queue: queue.name,
                     state: queue.state,
                     rate: queue.rates.deliver,
