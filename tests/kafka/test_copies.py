@@ -97,7 +97,7 @@ class Site(KafkaCluster):
 class Case:
     fill: Callable[[Site, str], None]
     observe: Callable[[Site, str], object]
-    # What the original shows, so that a case cannot pass by observing nothing. `None` if that depends on the time.
+    # The original's expected result, so that a case cannot pass by observing nothing. `None` if that depends on the time.
     expected: object = None
 
 

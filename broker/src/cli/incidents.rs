@@ -10,7 +10,7 @@ use super::backup::moment;
 use super::client::{Client, Target, encode};
 use super::{CliError, output};
 
-/// What to do with incidents.
+/// The subcommands for incidents.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]

@@ -7,7 +7,7 @@ use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
 use crate::types::{Index, Position};
 
-/// What a leader's message shows about its log.
+/// The facts about a leader's log that its message carries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Evidence {
     /// The leader's commit index.
@@ -16,7 +16,7 @@ pub(crate) struct Evidence {
     pub(crate) proven: Option<bool>,
 }
 
-/// What a mirror does about a conflict.
+/// A mirror's response to a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
     /// Its entries were never committed, or an unclean election has dropped them.

@@ -360,7 +360,7 @@ impl Progress {
 
     /// §5.3: starts the mirror anew from a checkpoint at the log's base, if it needs entries that
     /// are no longer kept or was left behind. A node in a set that counts gets no checkpoint. The
-    /// log of such a member ends before the base only if its disk has lost entries. It is told the base, so that it
+    /// log of such a member ends before the base only if its disk has lost entries. An append names the base, so that it
     /// leaves the set.
     fn install(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.as_ref() else { return };

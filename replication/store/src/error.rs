@@ -25,13 +25,13 @@ pub fn is_table_damage(error: &dyn std::error::Error) -> bool {
     text.contains(".sst") && CAUSES.iter().any(|cause| text.contains(cause)) && !is_shortage(error)
 }
 
-/// What to do about damage. The node cannot know whether other nodes have its queues.
+/// The remedy for damage. The node cannot know whether other nodes have its queues.
 const DAMAGE_ADVICE: &str = "Delete nothing: this directory may hold the last copy of a queue. If the other nodes \
      are up and `warren queues` shows no queue as down, move the directory away and start the node with an empty one. \
      Otherwise copy the directory, check the disk, and see \"A node cannot open its data directory\" in the \
      troubleshooting guide";
 
-/// What to do about an error whose text contains one of these causes.
+/// The remedy for an error whose text contains one of these causes.
 const ADVICE: [(&[&str], &str); 5] = [
     (
         &["Permission denied", "Operation not permitted"],
@@ -106,7 +106,7 @@ pub enum StoreError {
         path: PathBuf,
         /// The error, which names the file.
         cause: Box<StoreError>,
-        /// What the operator can do.
+        /// The remedy to show the operator.
         advice: &'static str,
     },
     /// The disk lacks the room that opening the directory needs.

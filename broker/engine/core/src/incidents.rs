@@ -31,7 +31,7 @@ const ALWAYS_LOGGED: u64 = 16;
 pub struct Incident {
     /// A random ID, by which operators acknowledge the incident.
     pub id: String,
-    /// What happened.
+    /// A description of the incident.
     pub kind: IncidentKind,
     /// The affected queue; `None` if the incident concerns the node, or several queues.
     pub queue: Option<QueueId>,

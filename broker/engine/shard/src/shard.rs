@@ -159,7 +159,7 @@ impl Shard {
         self.queues.iter().filter(|(_, local)| local.copy().is_some()).map(|(queue, _)| *queue)
     }
 
-    /// What the store must hold of a queue; `None` if it has no replica here. A sleeping queue stays asleep.
+    /// The log that the store must hold for a queue; `None` if it has no replica here. A sleeping queue stays asleep.
     #[must_use]
     pub fn stored_log(&self, queue: QueueId) -> Option<StoredLog> {
         self.queues.get(&queue)?.stored_log()

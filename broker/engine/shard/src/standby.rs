@@ -27,7 +27,7 @@ pub struct Contents {
     pub live: RangeSet,
     /// Where to read the log for the live messages from the requested offset on.
     pub entry: Index,
-    /// What to verify the entries against.
+    /// The expected log, against which the entries are verified.
     pub log: StoredLog,
     /// At a standby site: the queue that this is a copy of, once it has had a message.
     pub source: Option<RemoteQueue>,

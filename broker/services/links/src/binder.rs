@@ -159,7 +159,7 @@ impl Session<'_> {
     /// At every moment one inlet has all wanted bindings, so the buffer misses nothing. It gets no duplicates either,
     /// because a broker routes a message to a queue once, however many paths lead there.
     async fn rebuild(&mut self, inlet: Inlet, wanted: &Subscription) -> Result<(), ClientError> {
-        // Two nodes that did this at once, as when a link has just moved, would delete each other's inlets. The exclusive
+        // Two nodes that did this concurrently, as when a link has just moved, would delete each other's inlets. The exclusive
         // queue is a lock, which is released with its connection.
         let lock = ShortStr::truncated(&format!("{} lock", self.from.queue.name));
         self.send(&queue::Declare { queue: lock.clone(), exclusive: true, ..Default::default() }).await?;

@@ -1,5 +1,5 @@
 //! Ends a link whose definition was removed. The upstream has confirmed messages for this cluster, so the link first
-//! fetches them. Whatever it cannot fetch stays at the upstream, where a later link of the same name finds it.
+//! fetches them. Messages that it cannot fetch stay at the upstream for a later link of the same name.
 
 use std::sync::Arc;
 use std::time::Duration;

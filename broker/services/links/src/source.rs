@@ -204,7 +204,7 @@ impl Source for Consumer {
     }
 
     fn renew(&mut self) {
-        // A stream's new consumer would start again at its first offset.
+        // A stream's new consumer would restart at its first offset.
         if !self.consuming || self.is_stream {
             return;
         }

@@ -29,7 +29,7 @@ pub(crate) trait Replicas: Send + Sync {
     fn inspect(&self, node: NodeId, request: Request) -> BoxFuture<'static, Result<Reply, PeerError>>;
 }
 
-/// What a comparison assumes about a queue's assignment.
+/// The parts of a queue's assignment that a comparison depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
     pub(crate) epoch: Epoch,
@@ -68,7 +68,7 @@ pub(crate) enum Skipped {
     Changing,
 }
 
-/// What is known about one replica.
+/// The findings for one replica.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaResult {
     pub(crate) bytes: u64,

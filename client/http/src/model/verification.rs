@@ -77,6 +77,6 @@ pub struct ReplicaDifference {
     pub nodes: [String; 2],
     /// The first index at which the difference was seen.
     pub index: u64,
-    /// What differs.
+    /// A description of the difference.
     pub reason: String,
 }

@@ -5,7 +5,7 @@ use crate::log::position_in;
 use crate::step::Action;
 use crate::types::{Clock, Damage, Index, Position};
 
-/// What a replica expected its store to hold at one moment.
+/// The log that a replica expected its store to hold at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredLog {
     /// The entry before the first retained one.

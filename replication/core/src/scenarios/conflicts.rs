@@ -1,4 +1,4 @@
-//! What replicas do when the leader lacks entries that a mirror has (§5.2).
+//! Scenarios in which the leader lacks entries that a mirror has (§5.2).
 
 use super::*;
 use crate::types::Damage;

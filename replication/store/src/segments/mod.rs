@@ -64,7 +64,7 @@ pub(crate) struct Segments {
     directory: PathBuf,
     /// The size at which a segment is sealed, in bytes.
     pub(crate) size: u64,
-    /// Set while the disk is nearly full. No segment is created then, because it would take its full size at once.
+    /// Set while the disk is nearly full. No segment is created then, because it would take its full size immediately.
     pub(crate) is_disk_low: AtomicBool,
     files: Mutex<Files>,
     pub(crate) usage: Mutex<Usage>,

@@ -11,7 +11,7 @@ use super::publish::{NO_PROPERTIES, Routed};
 use super::{Channel, Publish};
 use crate::context::Context;
 
-/// What the link of another site asks of its deliveries.
+/// The delivery options of another site's link.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ForLink {
     /// The identity of the queue for that site.

@@ -1,4 +1,4 @@
-//! Reads queues out of the store. What their leader knows is in their logs, so its shard does none of the work.
+//! Reads queues out of the store. The logs hold the leader's state too, so the shard does none of the work.
 
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// The replicas of this node, as readers of their logs see them. Calls may block, and take effect in order.
 pub trait Repairs: Send + Sync {
-    /// What the store must hold of a queue; `None` if this node has no replica.
+    /// The log that the store must hold for a queue; `None` if this node has no replica.
     fn stored_log(&self, queue: QueueId) -> Option<StoredLog>;
 
     /// Reports that the store does not hold this entry intact.

@@ -35,7 +35,7 @@ pub struct ScrubSettings {
     pub interval: Duration,
 }
 
-/// What the scrubber has done.
+/// The scrubber's progress and findings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubStats {
     /// The bytes of entries that this process has verified.

@@ -7,7 +7,7 @@ use warren_replication::types::Position;
 use super::{LocalQueue, Turn};
 
 impl LocalQueue {
-    /// What the store must hold of this queue. A sleeping replica stays asleep. One that has moved away takes no part in
+    /// The log that the store must hold. A sleeping replica stays asleep. One that has moved away takes no part in
     /// the protocol and cannot be repaired, so it does not count.
     pub(crate) fn stored_log(&self) -> Option<StoredLog> {
         let copy = self.copy().filter(|_| self.retained_until.is_none())?;

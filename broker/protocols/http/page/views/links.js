@@ -222,8 +222,9 @@ function sites(view) {
   const rows = view.sites.map((/** @type {any} */ site) => ({
     ...site,
     lag: site.outbound.reduce((/** @type {number} */ sum, /** @type {any} */ out) => sum + out.lag, 0),
+    dropped: site.outbound.reduce((/** @type {number} */ sum, /** @type {any} */ out) => sum + out.dropped, 0),
     linked: site.outbound.some((/** @type {any} */ out) => out.connected),
-    error: site.inbound.find((/** @type {any} */ link) => link.state === 'waiting')?.last_error,
+    error: site.inbound.find((/** @type {any} */ link) => ['waiting', 'blocked'].includes(link.state))?.last_error,
   }));
   return h(
     'section',
@@ -254,6 +255,7 @@ function sites(view) {
             h('span', { class: `tag ${row.linked ? 'well' : 'bad'}` }, row.linked ? 'connected' : 'disconnected'),
         },
         { name: 'Outbound lag', number: true, small: true, show: (row) => number(row.lag) },
+        { name: 'Dropped', number: true, show: (row) => number(row.dropped) },
         {
           name: 'Inbound rate',
           number: true,
