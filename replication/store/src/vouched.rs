@@ -4,7 +4,7 @@
 //! something that it vouched for, and must not count as in sync. The file tells the two cases
 //! apart.
 //!
-//! It lags by up to [`INTERVAL`], so that it costs only one small fsync in that time. It does not
+//! It lags by about [`INTERVAL`], so that it costs only one small fsync in that time. It does not
 //! help if the whole directory was restored from a copy. Other nodes notice that, since they are told
 //! the number too (§5.5).
 
@@ -69,7 +69,13 @@ impl Vouched {
         if self.written.is_some_and(|written| written.elapsed() < INTERVAL) {
             return Ok(());
         }
-        self.write(sequence)
+        self.write(self.latest)
+    }
+
+    /// Writes the number that [`Self::note`] has held back, once that is due. Otherwise the last writes before a pause
+    /// would stay unprotected until the next one.
+    pub(crate) fn catch_up(&mut self) -> Result<(), StoreError> {
+        self.note(self.latest)
     }
 
     /// Writes the number to the file immediately, if it is higher.

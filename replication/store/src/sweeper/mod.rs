@@ -1,6 +1,7 @@
 //! The thread that frees the space of entries in RocksDB's tables. RocksDB keeps released and overwritten values until
 //! a compaction meets them, and starts compactions only when more is written. This thread starts them by the amount of
-//! dead data instead. It also keeps compactions from filling the disk, and restores the [`reserve`].
+//! dead data instead. It also keeps compactions from filling the disk, restores the [`reserve`], and updates the file
+//! `vouched` of an idle store.
 
 mod dead;
 
@@ -112,6 +113,7 @@ impl State<'_> {
     /// Returns whether the next pass should follow soon, however long this one took.
     fn pass(&mut self) -> Result<bool, StoreError> {
         let (logs, log) = (self.logs, self.logs.family(LOG)?);
+        logs.vouched.lock().catch_up()?;
         let tables = logs.db.property_int_value_cf(log, LIVE_SST_FILES_SIZE)?.unwrap_or(0);
         let is_cramped = self.watch_disk(tables)?;
         let written = logs.written.load(Relaxed);

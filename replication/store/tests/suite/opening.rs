@@ -8,7 +8,7 @@ use warren_store::{LogStore, Options, open};
 
 use crate::mounts::{MOUNTS, mount, unshared};
 use crate::segments::{OTHER, append, files, large};
-use crate::{Q, start};
+use crate::{Q, eventually, start};
 
 /// Fills a directory with a segment and with tables, the last of which is flushed while the store is open.
 fn fill(data: &Path) {
@@ -102,4 +102,14 @@ fn a_read_only_file_system_is_named() {
         assert!(mount(&["-o", "remount,ro,bind"], data));
         assert_refused(data, "db".as_ref(), "Mount the file system for writing");
     });
+}
+
+/// §5.5: the last writes before a pause are vouched for too, so that a start notices their loss.
+#[test]
+fn an_idle_store_vouches_for_its_last_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = start(folder.path());
+    (1..=3).for_each(|index| store.commit(&append(Q, index, "entry".into())).unwrap());
+    let latest = store.vouched().to_be_bytes();
+    eventually("vouched for", || fs::read(folder.path().join("vouched")).unwrap().starts_with(&latest));
 }
