@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
+use openraft::error::Fatal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use warren_replication::types::{Damage, Process, QueueId};
@@ -118,7 +119,10 @@ pub(crate) async fn run(
     tokio::spawn(controller::run(core.clone()));
     tokio::spawn(balancer::run(core.clone()));
     tokio::spawn(keeper::report(core.clone()));
-    join::join(&core, damaged).await?;
+    tokio::select! {
+        joined = join::join(&core, damaged) => joined?,
+        reason = failed(&core) => return Err(MembershipError::Catalog(reason)),
+    }
     tokio::spawn(keeper::keep(core));
     Ok(())
 }
@@ -165,9 +169,10 @@ async fn raft_failed(core: &Core) -> String {
     if let Some(raft) = core.raft() {
         let mut metrics = raft.metrics();
         let fatal = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
-        let reason = fatal.ok().and_then(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string));
-        if let (Some(reason), false) = (reason, core.is_stopping()) {
-            return reason;
+        let fatal = fatal.ok().and_then(|metrics| metrics.running_state.clone().err());
+        // A node stops Raft itself if its disk was rolled back.
+        if let Some(fatal) = fatal.filter(|fatal| !matches!(fatal, Fatal::Stopped) && !core.is_stopping()) {
+            return fatal.to_string();
         }
     }
     std::future::pending().await

@@ -143,7 +143,7 @@ impl NodeError {
     pub fn is_restartable(&self) -> bool {
         matches!(self, Self::Membership(MembershipError::BegunAnew))
             || is_shortage(self)
-            || matches!(self, Self::Catalog(_)) && is_table_damage(self)
+            || matches!(self, Self::Catalog(_) | Self::Membership(MembershipError::Catalog(_))) && is_table_damage(self)
     }
 }
 
@@ -293,7 +293,9 @@ async fn serve(
     let observer =
         CatalogEvents::new(routes, shards.clone(), users, Arc::clone(&events), node.exchange_stats(), bandwidth);
     tokio::select! {
-        joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => joined?,
+        joined = membership.join(Arc::new(observer), shards.damaged().to_vec()) => {
+            joined.inspect_err(|error| if matches!(error, MembershipError::Catalog(_)) { close(&database) })?;
+        }
         _ = &mut stop => return Ok(()),
     }
     let cluster = membership.cluster().ok_or(MembershipError::Stopped)?;
@@ -326,6 +328,10 @@ async fn serve(
         // A node that has nothing to create proceeds to the orderly shutdown below.
         biased;
         created = first_start::ensure(&node) => created?,
+        reason = membership.failed() => {
+            close(&database);
+            return Err(NodeError::Catalog(reason));
+        }
         _ = &mut stop => return Ok(()),
     }
     let data = config.node.data.clone();
@@ -440,10 +446,15 @@ async fn serve(
         error!(%error, "cannot store the node's incidents");
     }
     // Nothing else runs in this process that closing the database could delay.
+    close(&database);
+    ended
+}
+
+/// Flushes the store. If a damaged table prevents that, the next start repairs it.
+fn close(database: &warren_store::Database) {
     if let Err(error) = database.close() {
         error!(%error, "cannot flush the store to disk");
     }
-    ended
 }
 
 async fn bind(option: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
