@@ -7,7 +7,7 @@ use warren_http_client::model::{
     LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
 };
 use warren_policy::{Placement, Replicas};
-use warren_replication::types::{Damage, Lag, NodeId, QueueId};
+use warren_replication::types::{Damage, Lag, Member, NodeId, QueueId};
 use warren_service::PeerError;
 use warren_service::node_name;
 use warren_shard::step::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer};
@@ -233,7 +233,18 @@ fn why_down(catalog: &State, queue: &Queue) -> String {
                 a replica"
             .to_owned();
     }
-    let members: Vec<String> =
-        assignment.isr.union(&assignment.eligible).map(|member| node_name(catalog, member.node)).collect();
+    let (members, replaced): (Vec<_>, Vec<_>) = assignment
+        .isr
+        .union(&assignment.eligible)
+        .partition(|member| catalog.node(member.node).is_none_or(|node| node.process.member() == **member));
+    let names = |members: Vec<&Member>| members.iter().map(|it| node_name(catalog, it.node)).collect::<Vec<_>>();
+    let (members, replaced) = (names(members), names(replaced));
+    if members.is_empty() && !replaced.is_empty() {
+        return format!(
+            "no in-sync replica is running: the disk of {} was emptied or rolled back; restore it, or accept a loss with \
+             `warren queues elect --unclean`",
+            replaced.join(" and ")
+        );
+    }
     format!("no in-sync replica is running: start {}", members.join(" or "))
 }
