@@ -156,6 +156,9 @@ pub enum LinkError {
     /// An earlier consumer still holds messages that come before the available ones.
     #[error("source: earlier messages have not been requeued yet")]
     OutOfOrder,
+    /// The link reconnects to retry the rejected messages that it did not keep in memory.
+    #[error("source: reconnecting to fetch the messages that the destination rejected earlier")]
+    Redelivery,
     /// The stream has messages but delivers none, so its end is unknown.
     #[error("source: cannot determine the stream's last offset")]
     NoEnd,

@@ -119,18 +119,25 @@ impl Flow {
     }
 
     /// The target has closed its connection because of an unanswered message, and publishes count from 1 again. Call
-    /// [`Self::settle`] first. Returns false if too many messages have failed.
-    pub(super) fn isolate(&mut self, now: Instant) -> bool {
+    /// [`Self::settle`] first.
+    pub(super) fn isolate(&mut self, now: Instant) {
         let mut published: Vec<Delivery> = self.published.drain(..).map(|published| published.delivery).collect();
         published.extend(std::mem::take(&mut self.held).into_deliveries());
         self.late.extend(published.iter().map(|delivery| delivery.tag));
         // Settling has left the unanswered message in front.
-        if std::mem::take(&mut self.unanswered) == 1 && !self.quarantine.park(&published.remove(0), now) {
-            return false;
+        if std::mem::take(&mut self.unanswered) == 1 {
+            let rejected = published.remove(0);
+            if !self.quarantine.park(&rejected, now) {
+                self.bytes -= rejected.size();
+            }
         }
         self.quarantine.suspect(published);
         self.first = 1;
-        true
+    }
+
+    /// Whether the target has accepted the rejected messages that were kept, so that the others are worth fetching again.
+    pub(super) fn needs_redelivery(&self) -> bool {
+        self.quarantine.has_only_tags() && (!self.is_isolating || self.published.is_empty())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -313,15 +320,37 @@ mod tests {
     }
 
     #[test]
+    fn many_rejected_messages_block_no_other_and_take_bounded_memory() {
+        let (mut flow, now) = (Flow::new(), Instant::now());
+        for tag in 1..=150 {
+            assert_eq!(publish(&mut flow, [tag], now), [tag]);
+            flow.isolate(now);
+        }
+        assert_eq!((flow.parked(), flow.bytes(), flow.needs_redelivery()), (150, 0, false));
+        assert_eq!(publish(&mut flow, [151], now), [151]);
+        flow.answered(1..=1, true);
+        assert_eq!(flow.settle(now).singly, [151]);
+        let later = flow.wake().unwrap();
+        for tag in 1..=100 {
+            assert_eq!(publish(&mut flow, [], later), [tag]);
+            assert!(!flow.needs_redelivery());
+            flow.answered(tag + 1..=tag + 1, true);
+            assert_eq!(flow.settle(later).through, Some(tag));
+        }
+        assert!(flow.needs_redelivery());
+    }
+
+    #[test]
     fn a_message_that_closes_the_target_is_parked_and_the_others_pass() {
         let (mut flow, now) = (Flow::new(), Instant::now());
         assert_eq!(publish(&mut flow, 1..=3, now), [1, 2, 3]);
-        assert!(flow.isolate(now));
+        flow.isolate(now);
         assert_eq!(publish(&mut flow, [4, 5], now), [1]);
         flow.answered(1..=1, true);
         assert_eq!(flow.settle(now).through, Some(1));
         assert_eq!(publish(&mut flow, [], now), [2]);
-        assert!(flow.isolate(now) && flow.parked() == 1);
+        flow.isolate(now);
+        assert_eq!(flow.parked(), 1);
         assert_eq!(publish(&mut flow, [], now), [3]);
         flow.answered(1..=1, true);
         assert_eq!(flow.settle(now).singly, [3]);

@@ -220,6 +220,7 @@ impl Link<'_> {
             quiet: 0,
             took: false,
             in_order,
+            is_settled: false,
             target_attempt: tries.target,
         };
         if self.demand.is_none() && left != Some(0) {
@@ -285,6 +286,8 @@ struct Run<'a> {
     took: bool,
     /// Whether the first message must be the first one left in its queue.
     in_order: bool,
+    /// Whether the last look found only rejected messages, which the source has to deliver again.
+    is_settled: bool,
     /// Which of the target's URIs is connected.
     target_attempt: usize,
 }
@@ -311,9 +314,7 @@ impl Run<'_> {
         }
         self.settle();
         let parked = self.flow.parked();
-        if !self.flow.isolate(Instant::now()) {
-            return Err(error);
-        }
+        self.flow.isolate(Instant::now());
         if self.flow.parked() > parked {
             warn!(link = %plan.key, %error, "the destination rejects a message; it stays at the source");
             if self.flow.parked() * 2 >= plan.source.prefetch.into() {
@@ -394,7 +395,7 @@ impl Run<'_> {
 
     /// Whether more is to be taken from the source.
     fn has_room(&self) -> bool {
-        self.left != Some(0) && self.flow.len() < WINDOW && self.flow.bytes() < BYTES
+        self.left != Some(0) && !self.flow.needs_redelivery() && self.flow.len() < WINDOW && self.flow.bytes() < BYTES
     }
 
     fn take_deliveries(&mut self) -> Result<(), LinkError> {
@@ -504,6 +505,11 @@ impl Run<'_> {
         }
         self.source.connection().keep_alive().map_err(LinkError::source)?;
         self.target.connection().keep_alive().map_err(LinkError::target)?;
+        // Nothing may be in flight, and the acknowledgements get until the next look to leave, or messages would arrive twice.
+        let is_settled = self.flow.needs_redelivery() && self.flow.len() == self.flow.parked();
+        if std::mem::replace(&mut self.is_settled, is_settled) && is_settled {
+            return Err(LinkError::Redelivery);
+        }
         if self.link.plan.extent == Extent::UntilEmpty {
             let empty = self.source.ready() == Some(0) && self.flow.is_empty() && !std::mem::take(&mut self.took);
             self.quiet = if empty { self.quiet + 1 } else { 0 };
@@ -530,10 +536,9 @@ impl Run<'_> {
             (_, Binding::Failed) => Condition::Waiting,
             (_, Binding::Partial(reason)) => Condition::Blocked(reason.to_owned()),
             _ if self.flow.is_refused() && !moves => Condition::Blocked(REFUSES.to_owned()),
-            _ if self.flow.parked() > 0 && !moves => Condition::Blocked(format!(
-                "the destination rejects {} of the messages; the others pass",
-                self.flow.parked()
-            )),
+            _ if self.flow.parked() > 0 && !moves => {
+                Condition::Blocked(format!("the destination rejects {} of the messages", self.flow.parked()))
+            }
             _ if !self.source.is_consuming() && self.flow.is_empty() => Condition::Idle,
             _ => Condition::Running,
         });

@@ -1,7 +1,8 @@
 //! Finds the messages for which the target closes the connection, and keeps them from blocking the others. Does no I/O.
 //!
 //! After such a close, every message that was in flight is a *suspect* and is published alone. A message that fails alone is
-//! *parked*: it stays unacknowledged at the source, and becomes a suspect again after a pause.
+//! *parked*: it stays unacknowledged at the source, and becomes a suspect again after a pause. If too many are parked, only
+//! the delivery tags of further ones are kept, and the source has to deliver them again once the parked ones have passed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 
 use super::ends::Delivery;
 
-/// The limits on parked messages. Beyond them, the cause is unlikely to be in the messages.
+/// The limits on the parked messages that are kept in memory.
 const MAX_PARKED: usize = 100;
 const MAX_PARKED_BYTES: u64 = 256 << 20;
 /// The first and the longest pause. Each retry costs a new connection.
@@ -21,17 +22,19 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 pub(super) struct Quarantine {
     suspects: VecDeque<Delivery>,
     parked: Vec<Delivery>,
+    /// The tags of parked messages whose contents were dropped.
+    dropped: Vec<u64>,
     pause: Duration,
     retry_at: Option<Instant>,
 }
 
 impl Quarantine {
     pub(super) fn len(&self) -> usize {
-        self.suspects.len() + self.parked.len()
+        self.suspects.len() + self.parked()
     }
 
     pub(super) fn parked(&self) -> usize {
-        self.parked.len()
+        self.parked.len() + self.dropped.len()
     }
 
     /// The size of its messages in bytes.
@@ -44,9 +47,10 @@ impl Quarantine {
         self.suspects.make_contiguous().sort_unstable_by_key(|delivery| delivery.tag);
     }
 
-    /// Parks a message. Returns false if there are too many.
+    /// Parks a message. Returns false if its contents were dropped.
     pub(super) fn park(&mut self, delivery: &Delivery, now: Instant) -> bool {
         if self.parked.len() >= MAX_PARKED || self.parked.iter().map(Delivery::size).sum::<u64>() >= MAX_PARKED_BYTES {
+            self.dropped.push(delivery.tag);
             return false;
         }
         self.parked.push(delivery.detached());
@@ -65,6 +69,11 @@ impl Quarantine {
         !self.suspects.is_empty()
     }
 
+    /// Whether it has messages, but the contents of none.
+    pub(super) fn has_only_tags(&self) -> bool {
+        !self.dropped.is_empty() && self.dropped.len() == self.len()
+    }
+
     pub(super) fn next_suspect(&mut self) -> Option<Delivery> {
         self.suspects.pop_front()
     }
@@ -76,7 +85,8 @@ impl Quarantine {
 
     /// Drops all messages, and returns their tags and sizes.
     pub(super) fn release(&mut self) -> Vec<(u64, u64)> {
-        let Self { suspects, parked, .. } = std::mem::take(self);
-        suspects.into_iter().chain(parked).map(|delivery| (delivery.tag, delivery.size())).collect()
+        let Self { suspects, parked, dropped, .. } = std::mem::take(self);
+        let kept = suspects.into_iter().chain(parked).map(|delivery| (delivery.tag, delivery.size()));
+        kept.chain(dropped.into_iter().map(|tag| (tag, 0))).collect()
     }
 }
