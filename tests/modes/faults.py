@@ -184,6 +184,55 @@ class Faults(unittest.TestCase):
             channel.queue_bind(name, "only-in-berlin")
         self.expect(name, ["rejected"])
 
+    def test_many_rejected_messages_block_no_other(self):
+        name = self._testMethodName
+        for site, exchanges in ((self.berlin, ["missing", "amq.direct"]), (self.paris, ["amq.direct"])):
+            with site.channel() as channel:
+                channel.queue_declare(name, durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 1})
+                for exchange in exchanges:
+                    channel.exchange_declare(exchange, "direct", durable=True, passive=exchange != "missing")
+                    channel.queue_bind(name, exchange, name)
+        self.berlin.publish("missing", name, numbered("rejected", 110))
+        self.berlin.publish("amq.direct", name, numbered("m"))
+        self.berlin.set_parameter("shovel", name, {"src-uri": "amqp://", "src-queue": name, "dest-uri": self.paris.uri})
+        self.expect(name, numbered("m"))
+        with self.paris.channel() as channel:
+            channel.exchange_declare("missing", "direct", durable=True, arguments={"alternate-exchange": "amq.direct"})
+        self.expect(name, numbered("rejected", 110))
+
+    def test_a_buffer_gets_the_arguments_of_the_link_that_takes_it_over(self):
+        upstream = {"uri": self.berlin.uri, "reconnect-delay": 0.2, "prefetch-count": 5}
+        self.paris.set_parameter("federation-upstream", "berlin", upstream | {"message-ttl": 1})
+        self.addCleanup(self.paris.set_parameter, "federation-upstream", "berlin", upstream)
+        name = self.share("exchange", "federation")
+        buffer = f"federation: {name} -> paris"
+        self.assertEqual(self.berlin.node.queue(buffer)["arguments"]["x-message-ttl"], 1)
+        self.share("exchange")
+        eventually("taken over", lambda: "x-message-ttl" not in self.berlin.node.queue(buffer)["arguments"])
+        self.paris.await_links([name])
+        cut(self.berlin)
+        self.berlin.publish(name, "wanted", numbered("m"))
+        eventually("counted as lag", lambda: [out["lag"] for site in self.berlin.node.get("/api/sites")["sites"]
+                                              for out in site["outbound"] if out["queue"] == buffer] == [20])
+        heal(self.berlin)
+        self.expect(name, numbered("m"))
+
+    def test_a_shared_alternate_exchange_gets_each_message_once(self):
+        name = self._testMethodName
+        for site in self.sites:
+            with site.channel() as channel:
+                channel.exchange_declare("both-alternate", "fanout", durable=True)
+                channel.exchange_declare("both-main", "direct", durable=True, arguments={"alternate-exchange": "both-alternate"})
+                channel.queue_declare(name, durable=True)
+                channel.queue_bind(name, "both-alternate")
+                channel.queue_bind(name, "both-main", "routable")
+            site.apply([policy("both", "^both-", settings_of("multi-active", "exchange", *self.sites)[0], "exchanges")])
+        self.paris.await_links(["both-main", "both-alternate"])
+        self.berlin.publish("both-main", "unroutable", numbered("m"))
+        # A second copy would be ahead of this message in the same buffer.
+        self.berlin.publish("both-main", "routable", ["last"])
+        self.expect(name, [*numbered("m"), "last"])
+
     def test_a_tap_needs_the_permissions_of_a_binding(self):
         node = self.berlin.node
         for name in ("secret", "open"):

@@ -6,12 +6,14 @@
 //! still works after the source was deleted and declared again.
 
 use std::fmt;
+use std::sync::Arc;
 
 use warren_policy::{Limits, Link, Overflow, Policy, QueueType};
+use warren_replication::types::QueueId;
 
 use super::State;
 use super::arguments;
-use super::command::DeclareQueue;
+use super::command::{Change, DeclareQueue};
 use super::kinds::ExchangeKind;
 use super::pattern::Pattern;
 use super::policies::Policies;
@@ -21,6 +23,11 @@ use super::value::{Arguments, Value};
 
 /// The argument that marks a buffer, and its value. RabbitMQ's federation uses the same.
 pub const PURPOSE: (&str, &str) = ("x-internal-purpose", "federation");
+/// The argument that names a site. On a buffer it is the site that the messages are for; on a consumer, the site whose
+/// link it is.
+pub const FOR_SITE: &str = "x-warren-site";
+/// The arguments of a buffer that follow the definition of its link.
+const OF_LINK: [&str; 3] = ["x-message-ttl", "x-expires", FOR_SITE];
 /// The argument that makes an exchange a tap. Its value is the name of the source exchange.
 pub const TAP_OF: &str = "x-warren-tap-of";
 /// The binding argument that lists the clusters through which a link has passed the binding on, latest first.
@@ -160,6 +167,23 @@ impl State {
             public.filter_map(move |(name, exchange)| policies.exchange_conflict(vhost, name, exchange.routes_as()))
         });
         queues.chain(exchanges).collect()
+    }
+
+    /// Gives an existing buffer the arguments of the link that declares it, which may have replaced another. `None` if the
+    /// declaration is about no such buffer.
+    pub(super) fn take_over_buffer(&mut self, declare: &DeclareQueue, changes: &mut Vec<Change>) -> Option<QueueId> {
+        buffered_exchange(&declare.name, &declare.arguments).filter(|_| self.version >= 9)?;
+        let (id, buffer) = self.queue_named(&declare.vhost, &declare.name).ok()?;
+        if !buffer.is_link_buffer() || buffer.exclusive.is_some() || arguments::check_queue(declare).is_err() {
+            return None;
+        }
+        let kept = buffer.arguments.iter().filter(|(key, _)| !OF_LINK.contains(&key.as_str()));
+        let given = declare.arguments.iter().filter(|(key, _)| OF_LINK.contains(&key.as_str()));
+        let arguments: Arguments = kept.chain(given).map(|(key, value)| (key.clone(), value.clone())).collect();
+        if arguments != *buffer.arguments {
+            self.amend(id, changes, |buffer, _| buffer.arguments = Arc::new(arguments));
+        }
+        Some(id)
     }
 
     /// Earlier versions accepted the argument of taps without checking the permission to read the source.

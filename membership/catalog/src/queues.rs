@@ -316,6 +316,9 @@ impl State {
         declare: &DeclareQueue,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
+        if let Some(queue) = self.take_over_buffer(declare, changes) {
+            return Ok(Outcome::Queue { queue, created: false });
+        }
         if let Some(queue) = self.check_declare_queue(declare)? {
             return Ok(Outcome::Queue { queue, created: false });
         }

@@ -6,13 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use warren_amqp::FieldTable;
 use warren_amqp::uri::Uri;
+pub use warren_catalog::links::FOR_SITE;
 use warren_catalog::{ParameterKey, Queue, State};
 use warren_policy::{Link, Scope, Sites};
 pub use warren_queue::ONLY_RESERVED;
 
-/// The argument that names a site. On a link queue it is the site that its messages are for; on a
-/// consumer, the site whose link it is.
-pub const FOR_SITE: &str = "x-warren-site";
 /// The component of the parameter that drains this site. Each vhost has its own.
 const DRAIN: &str = "site-drain";
 /// The component of the parameters that give sites up for lost. Their names are the sites' names.

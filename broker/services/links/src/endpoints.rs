@@ -3,11 +3,13 @@
 
 use warren_amqp::{FieldTable, Method, ShortStr, confirm, exchange, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
+use warren_broker::sites::supports_links;
 
 use super::connector::Connector;
 use super::plan::{Federated, From, QueuePlan, To};
 
 const NOT_FOUND: u16 = 404;
+const INEQUIVALENT: u16 = 406;
 
 /// Connects to the source.
 pub(super) async fn open_source(
@@ -25,7 +27,26 @@ pub(super) async fn open_source(
             bind(&mut client, &declared.queue, exchange, key, FieldTable::default()).await?;
             Ok((client, declared))
         }
-        From::Federated(from) => ensure(connector, uri, name, &from.queue).await,
+        From::Federated(from) => take_over(connector, uri, name, &from.queue).await,
+    }
+}
+
+/// Declares a link's buffer. An existing one may have the TTL or the expiry of an earlier link, which Warren replaces.
+async fn take_over(
+    connector: &Connector,
+    uri: &Uri,
+    name: &str,
+    plan: &QueuePlan,
+) -> Result<(Client, queue::DeclareOk), ClientError> {
+    let (mut client, found) = ensure(connector, uri, name, plan).await?;
+    let Some(arguments) = plan.arguments.clone().filter(|_| supports_links(client.server_properties())) else {
+        return Ok((client, found));
+    };
+    let active = queue::Declare { queue: found.queue, durable: true, arguments, ..Default::default() };
+    match declare(&mut client, &active).await {
+        // An operator has declared the queue, with arguments of their own.
+        Err(ClientError::Closed { code: INEQUIVALENT, .. }) => ensure(connector, uri, name, plan).await,
+        declared => declared.map(|declared| (client, declared)),
     }
 }
 

@@ -17,7 +17,7 @@ use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
 use warren_catalog::links::PURPOSE;
 use warren_convert::amqp091::origin;
-use warren_policy::{Credentials, Site, Sites};
+use warren_policy::{Credentials, Link, Site, Sites};
 
 use super::connector::Connector;
 use super::ends::cluster_name;
@@ -48,8 +48,13 @@ pub(super) fn exchange_link(
     let arguments =
         FieldTable::from([(PURPOSE.0, Value::from(PURPOSE.1)), (FOR_SITE, Value::text(here.cluster.to_owned()))]);
     let queue = QueuePlan { name: federation::queue_name(exchange, here, exchange)?, arguments: Some(arguments) };
-    // An alternate exchange gets the messages that match no binding.
-    let needs_all = is_for_mqtt || catalog.alternate_of(here.vhost, exchange, found).is_some();
+    // An alternate exchange gets the messages that match no binding. One that is shared too has its own link for them.
+    let is_shared = |name: &str| match catalog.policies().exchange_link(here.vhost, name) {
+        Some(Link::Sites(theirs)) => theirs.sites.iter().any(|other| other.name == site.name),
+        _ => false,
+    };
+    let is_linked = |name: &str| catalog.exchange(here.vhost, name).is_ok_and(|it| !it.internal) && is_shared(name);
+    let needs_all = is_for_mqtt || catalog.alternate_of(here.vhost, exchange, found).is_some_and(|it| !is_linked(it));
     let tap = if needs_all { TapKind::Fanout } else { TapKind::of(found) };
     // Bindings that the links of other sites made here are left out: those links bind at every
     // site themselves.
