@@ -4,6 +4,7 @@ import ast
 import shutil
 import subprocess
 import unittest
+import urllib.parse
 
 import client
 import matrix
@@ -206,9 +207,13 @@ class Faults(unittest.TestCase):
         self.addCleanup(self.paris.set_parameter, "federation-upstream", "berlin", upstream)
         name = self.share("exchange", "federation")
         buffer = f"federation: {name} -> paris"
-        self.assertEqual(self.berlin.node.queue(buffer)["arguments"]["x-message-ttl"], 1)
+
+        def arguments():
+            return self.berlin.node.get(f"/api/queues/%2F/{urllib.parse.quote(buffer)}")["arguments"]
+
+        self.assertEqual(arguments()["x-message-ttl"], 1)
         self.share("exchange")
-        eventually("taken over", lambda: "x-message-ttl" not in self.berlin.node.queue(buffer)["arguments"])
+        eventually("taken over", lambda: "x-message-ttl" not in arguments())
         self.paris.await_links([name])
         cut(self.berlin)
         self.berlin.publish(name, "wanted", numbered("m"))

@@ -31,6 +31,7 @@ failover)
     run forming.py
     run rabbitmq_server.py
     run released.py
+    run damaged_table.py
     run failover.py --messages "$messages" --gap 5
     run failover.py --messages "$messages" --kill-all
     run mirrored.py --messages "$messages"
