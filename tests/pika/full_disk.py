@@ -50,7 +50,7 @@ def channel_to(node):
 
 
 def has_alarm(node) -> bool:
-    return node.get("/api/nodes")[0]["disk_free_alarm"]
+    return node.get(f"/api/nodes/{node.name}")["disk_free_alarm"]
 
 
 def main() -> None:
