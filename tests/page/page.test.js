@@ -682,12 +682,17 @@ test('names and messages are never interpreted as markup', async () => {
     `message?id=${name}`,
     `nothing/${name}`,
   ];
+  // A healthy cluster has no incidents.
+  const incident = { id: '1', kind: 'skipped-data', node: 'node-1', queue: HOSTILE, vhost: HOSTILE, text: HOSTILE };
+  const incidents = [{ ...incident, count: 1, first_at: Date.now(), last_at: Date.now() }];
+  await page.route('**/api/incidents', (route) => route.fulfill({ json: { incidents, unanswered: [] } }));
   for (const place of places) {
     await view(page, base(), place);
     assert.equal(await page.locator('img[src="x"]').count(), 0, place);
     if (!/^(conn|chan|cons|time|noth)/.test(place))
       assert.ok((await page.locator('#page').innerText()).includes(HOSTILE), `${place} shows the name`);
   }
+  await page.unroute('**/api/incidents');
   // The policy enables tracing for the queue.
   await view(page, base(), `message?id=${name}`);
   await page.getByRole('listitem').getByText('stored').waitFor();
