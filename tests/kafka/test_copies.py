@@ -76,19 +76,31 @@ class Site(KafkaCluster):
             assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
             return records
 
+    def queues(self) -> set:
+        """Without the coordinator's stream, which belongs to its site."""
+        return {row["name"] for row in self.node.get("/api/queues")} - {"x-recent-history:amq.kafka.coordinator"}
+
     def follow(self, active: "Site") -> None:
         warren(self.node, "standby", "follow", active.node.http)
+
+    def take_over(self) -> None:
+        """Starts a stopped standby and forces a takeover. Until then it refuses Kafka clients."""
+        self.run(self.node)
+        eventually("taken over", lambda: attempt(self.node, "standby", "take-over", "--force").returncode == 0)
+        self.wait_for_brokers()
 
     def await_copy_of(self, active: "Site") -> None:
         """Waits for a comparison that began after this call and found no difference."""
         begun = time.monotonic()
 
         def look():
-            queues, view = len(self.node.get("/api/queues")), self.node.get("/api/standby")
+            view = self.node.get("/api/standby")
             lag = view["lag"]
             if not lag or lag["age"] > (time.monotonic() - begun) * 1000 or lag["messages"] + lag["acknowledgements"] + lag["unknown"]:
                 raise NotYet(view)
-            return queues == len(active.node.get("/api/queues"))
+            if different := self.queues() ^ active.queues():
+                raise NotYet(different)
+            return True
 
         eventually("level", look)
 
@@ -219,8 +231,9 @@ CASES = {
     "drop-head": Case(over_limit(max_length=3), size_around_a_publish, (6, True, 6)),
     "bytes": Case(over_limit(max_length_bytes=3), size_around_a_publish, (6, True, 6)),
     "reject-publish": Case(over_limit(max_length=3, overflow="reject-publish"), size_around_a_publish, (6, False, 6)),
-    "counts": Case(returned(2, delivery_limit=9), counts, [("a", 2), ("b", 0), ("c", 0), ("d", 0)]),
-    "partition-counts": Case(returned(2, delivery_limit=9, partitions=3), counts, [("a", 2), ("b", 0), ("c", 0), ("d", 0)]),
+    "counts": Case(returned(2, queue_type="quorum", delivery_limit=9), counts, [("a", 2), ("b", 0), ("c", 0), ("d", 0)]),
+    "partition-counts": Case(returned(2, queue_type="quorum", delivery_limit=9, partitions=3), counts,
+                             [("a", 2), ("b", 0), ("c", 0), ("d", 0)]),
     "moved-back": Case(returned(21, queue_type="quorum"), counts, [("b", 0), ("c", 0), ("a", 21), ("d", 0)]),
     "retry-delay": Case(returned(1, delayed_retry_min=HOUR), lambda site, queue: (site.size(queue), counts(site, queue)),
                         (4, [("b", 0), ("c", 0), ("d", 0)])),
@@ -266,9 +279,8 @@ class Copies(unittest.TestCase):
         first.node.kill()
         self.compare("planned takeover", second, before)
         second.node.kill()
-        first.restart(first.node)
         del first.channel
-        eventually("taken over", lambda: attempt(first.node, "standby", "take-over", "--force").returncode == 0)
+        first.take_over()
         eventually("compacted", lambda: len(first.records("compacted")) == 3)
         self.compare("forced takeover", first, before)
 
@@ -285,10 +297,9 @@ class Copies(unittest.TestCase):
         write(first, apple="2", pear="2", plum="2")
         CASES["counts"].fill(first, "counts")
         first.node.kill()
-        second.restart(second.node)
-        eventually("taken over", lambda: attempt(second.node, "standby", "take-over", "--force").returncode == 0)
+        second.take_over()
         write(second, apple="3", pear=None)
-        first.restart(first.node)
+        first.run(first.node)
         eventually("handed over", lambda: (first.node.folder / "log").read_text().count("handed over") == 2)
         self.assertEqual({key: value for *_, key, value in second.records("prices")}, {b"apple": b"3", b"pear": None, b"plum": b"2"})
         self.assertEqual(counts(second, "counts"), CASES["counts"].expected)
