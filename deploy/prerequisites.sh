@@ -93,6 +93,7 @@ page)
     [[ -d /usr/share/fonts/opentype/inter || -d /usr/share/fonts/truetype/inter ]] || missing+=(fonts-inter)
     ;;
 rust)
+    need strace strace
     need redis-server redis-server
     need mariadb-install-db mariadb-server
     ;;
