@@ -12,6 +12,7 @@ use warren_replication::types::{Boot, Epoch, Index, QueueId};
 use warren_store::{LogStore, MemoryStore, Options, StoreError, StoredQueue, open};
 
 mod damage;
+mod faults;
 mod mounts;
 mod opening;
 mod segments;
