@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rocksdb::properties::{LIVE_SST_FILES_SIZE, NUM_SNAPSHOTS};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch, WriteOptions};
 
 use crate::database::LOG;
 use crate::error::StoreError;
@@ -158,7 +158,9 @@ impl State<'_> {
             .is_disk_low
             .store(space.is_some_and(|space| is_low || space.available() < logs.segments.size), Relaxed);
         let is_cramped = is_low || space.is_some_and(|space| space.free < tables.min(COMPACTION_ROOM));
-        if self.compacts == is_cramped {
+        // After a failed write to its manifest, RocksDB keeps the tables that the record may refer to. A change of
+        // options counts as a successful write to the manifest, so RocksDB would delete them.
+        if self.compacts == is_cramped && self.accepts_writes() {
             let disabled = if is_cramped { "true" } else { "false" };
             // RocksDB applies the option even if it cannot write its file of options.
             if let Err(error) = logs.db.set_options_cf(logs.family(LOG)?, &[("disable_auto_compactions", disabled)]) {
@@ -170,6 +172,13 @@ impl State<'_> {
             reserve::restore(&logs.data, false)?;
         }
         Ok(is_cramped)
+    }
+
+    /// Whether RocksDB is neither stalled nor stopped by an error.
+    fn accepts_writes(&self) -> bool {
+        let mut options = WriteOptions::default();
+        options.set_no_slowdown(true);
+        self.logs.db.write_opt(WriteBatch::default(), &options).is_ok()
     }
 
     /// Frees the dead bytes of these regions. Returns false if the disk lacks the room for some of them. A compaction
