@@ -35,6 +35,8 @@ pub struct ClusterConfig {
     pub admit_without_secret: bool,
     /// How long a node may serve consumers without the catalog's renewal (§6.7).
     pub lease: Period,
+    /// The number of catalog changes between two snapshots of the catalog.
+    pub snapshot_interval: u64,
 }
 
 /// When a node imports [`ClusterConfig::definitions`].
@@ -63,6 +65,7 @@ impl Default for ClusterConfig {
             allow_weak_secret: false,
             admit_without_secret: false,
             lease: Period::millis(600),
+            snapshot_interval: 5_000,
         }
     }
 }

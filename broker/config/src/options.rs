@@ -89,6 +89,8 @@ pub struct NodeConfig {
     /// How long a stopping node waits until another replica is complete, for queues that only
     /// this node has completely (§6.5).
     pub stop_wait: Period,
+    /// The size of the files that hold large entries.
+    pub segment_size: Size,
 }
 
 /// `[amqp]`
@@ -256,6 +258,7 @@ impl Default for NodeConfig {
             threads: 0,
             pid_file: None,
             stop_wait: Period::secs(10),
+            segment_size: Size::mib(32),
         }
     }
 }

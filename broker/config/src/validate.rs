@@ -29,6 +29,12 @@ impl Config {
         );
         expect(self.node.threads <= 256, "node.threads", "expected at most 256");
         expect(self.node.shards <= 256, "node.shards", "expected at most 256");
+        expect(
+            (1 << 20..=1 << 30).contains(&self.node.segment_size.get()),
+            "node.segment-size",
+            "expected 1MiB to 1GiB",
+        );
+        expect(self.cluster.snapshot_interval >= 10, "cluster.snapshot-interval", "expected at least 10");
         expect(!self.amqp.product.is_empty(), "amqp.product", "expected a name, found an empty string");
         expect(is_version(&self.amqp.version), "amqp.version", "expected three numbers, such as 3.13.7");
         expect(self.amqp.max_connections > 0, "amqp.max-connections", "expected at least 1");

@@ -23,7 +23,8 @@ pub(super) async fn open(
     waits: &watch::Sender<Option<String>>,
 ) -> Result<Arc<Database>, StoreError> {
     let data = &config.node.data;
-    let options = Options { open_files: files, keeps_reserve: true, ..Options::new(&config.node.name) };
+    let segment_bytes = config.node.segment_size.get();
+    let options = Options { segment_bytes, open_files: files, keeps_reserve: true, ..Options::new(&config.node.name) };
     loop {
         let why = match warren_store::open(data, &options) {
             Err(error) if is_shortage(&error) => error.to_string(),

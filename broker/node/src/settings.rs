@@ -225,7 +225,11 @@ pub(super) async fn membership(
         listeners,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         trust,
-        timing: Timing { lease: config.cluster.lease.get(), ..Timing::default() },
+        timing: Timing {
+            lease: config.cluster.lease.get(),
+            snapshot_entries: config.cluster.snapshot_interval,
+            ..Timing::default()
+        },
         balancing: balancing(&config.balancing),
     })
 }
