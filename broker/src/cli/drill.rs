@@ -22,10 +22,15 @@ const VHOST: &str = "/";
 /// Which drills, on which cluster, under what load.
 #[derive(Debug, clap::Args)]
 #[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true,
     after_help = "Without --data, each drill runs on three temporary nodes. If the policy allows message loss in a \
                   failover, the loss must stay within the policy's limit and match what the cluster reports."
 )]
 pub(super) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Names of built-in drills, or drill files; `all` runs every built-in drill.
     #[arg(value_name = "DRILL", required_unless_present = "list")]
     drills: Vec<String>,
@@ -79,8 +84,21 @@ pub(super) struct Args {
     html: Option<PathBuf>,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Run random faults and operations on temporary nodes, with clients of all protocols, and check what they saw.
+    Chaos(super::chaos::Args),
+}
+
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
+    tokio::runtime::Runtime::new().map_err(|error| CliError::Failed(format!("cannot start a runtime: {error}")))
+}
+
 /// Runs the drills; the exit status says whether all passed.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    if let Some(Command::Chaos(args)) = &args.command {
+        return super::chaos::run(args);
+    }
     if args.list {
         let row = |plan: Plan| DrillRow {
             steps: plan.describe_steps(&Roles::unknown()),
@@ -107,10 +125,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         plans.iter().try_for_each(|plan| dry_run(plan, args))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| CliError::Failed(format!("cannot start a runtime: {error}")))?;
+    let runtime = runtime()?;
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
     let mut done = Vec::new();
     for plan in plans {

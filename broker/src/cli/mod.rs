@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod chaos;
 pub mod client;
 mod cluster;
 mod config;

@@ -38,25 +38,24 @@ pub fn program() -> Result<PathBuf, ClusterError> {
 /// Starts a node, and appends its output to its log. It has its own process group, so that Ctrl-C
 /// at the terminal reaches only the command that started it.
 pub(crate) fn start(node: &Node) -> Result<Child, ClusterError> {
-    start_within(&[], node)
+    start_within(&[], &program()?, node)
 }
 
-/// Starts a node through a wrapper that executes it, such as `ip netns exec NAME`.
+/// Starts a node with `program`, through a wrapper that executes it, such as `ip netns exec NAME`.
 ///
 /// # Errors
 /// The log or the pid file cannot be written, or the program cannot be run.
-pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterError> {
+pub fn start_within(command: &[String], program: &Path, node: &Node) -> Result<Child, ClusterError> {
     let path = node.log_file();
     let open = || OpenOptions::new().create(true).append(true).open(&path);
     let log = || -> Result<File, ClusterError> { open().map_err(ClusterError::file("open the log", &path)) };
-    let program = program()?;
     let (first, rest) = match command {
-        [] => (program.clone(), command),
+        [] => (program.to_owned(), command),
         [first, rest @ ..] => (PathBuf::from(first), rest),
     };
     let mut server = Command::new(first);
     if !command.is_empty() {
-        server.args(rest).arg(&program);
+        server.args(rest).arg(program);
     }
     let child = server
         .arg("server")
@@ -67,7 +66,7 @@ pub fn start_within(command: &[String], node: &Node) -> Result<Child, ClusterErr
         .stderr(log()?)
         .process_group(0)
         .spawn()
-        .map_err(ClusterError::file("run", &program))?;
+        .map_err(ClusterError::file("run", program))?;
     // The node writes this file too, but a `stop` before that would miss the process.
     write_pid_file(&node.pid_file(), child.id()).map_err(ClusterError::file("write", &node.pid_file()))?;
     Ok(child)

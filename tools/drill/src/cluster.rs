@@ -5,7 +5,7 @@ use std::time::Duration;
 use warren_amqp::uri::Uri;
 use warren_http_client::model::{BalanceView, QueueRow};
 
-use crate::FaultError;
+use crate::{Damage, FaultError};
 
 /// One fault or repair, of a node or of the network.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,12 @@ pub enum Fault {
     Wipe(String),
     /// Cuts the end off the write-ahead log of a node that is down.
     Tear(String),
+    /// Damages the files of a node that is down. The number selects the place.
+    Damage(String, Damage, u64),
+    /// Makes all reads and writes of the node's disk fail with `EIO`.
+    FailDisk(String),
+    /// Drops the unsynced writes of a node that is down. This also repairs a failed disk.
+    CyclePower(String),
     /// Fills the node's disk.
     Fill(String),
     /// Frees the node's disk again.

@@ -25,6 +25,9 @@ pub enum DrillError {
     /// A publisher or the consumer stopped before the end of the drill.
     #[error("a drill client gave up")]
     ClientStopped,
+    /// The cluster broke a guarantee. The chaos drill ends with this, and reports it as its outcome.
+    #[error("{0}")]
+    Violation(String),
     /// The user interrupted the drill.
     #[error("interrupted")]
     Interrupted,

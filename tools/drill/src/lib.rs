@@ -6,7 +6,9 @@
 //! - `recorder`: counters over time, and the time of each fault; `journal`: saves them for the management UI
 //! - `report`: the results; `loss`: which losses the policy allows
 //! - `repeat`: aggregates several runs; `html`: renders them as a page
+//! - [`chaos`]: random schedules of faults and operations, with workloads of all protocols
 
+pub mod chaos;
 mod clients;
 mod cluster;
 mod error;
@@ -25,7 +27,7 @@ pub use cluster::{Cluster, Fault};
 pub use error::{DrillError, FaultError, Unsupported};
 pub use html::page;
 pub use journal::Journal;
-pub use local::Local;
+pub use local::{Damage, Local};
 pub use plan::{Consume, Load, Plan, Roles, Step, Who};
 pub use repeat::{Repeated, Spread};
 pub use report::{Rates, Report};

@@ -2,23 +2,29 @@
 
 mod clock;
 mod command;
+mod damage;
 mod delay;
 mod disk;
 mod network;
 mod resize;
+mod setup;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use warren_amqp::uri::Uri;
-use warren_http_client::model::{BalanceView, ClusterView, DrainView, HealthView, MoveRow, PoliciesView, QueueRow};
+use warren_http_client::model::{BalanceView, ClusterView, DrainView, HealthView, MoveRow, QueueRow};
 use warren_http_client::{Client, encode};
-use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, process};
+use warren_local_cluster::{ClusterError, Layout, Node, process};
 
+pub use self::damage::Damage;
+pub(crate) use self::disk::{Disk, files};
 use self::network::Network;
-use crate::{Cluster, Drill, DrillError, Fault, FaultError, Plan, Step, Unsupported};
+pub(crate) use self::setup::Setup;
+use crate::{Cluster, Drill, Fault, FaultError, Plan, Step, Unsupported};
 
 /// How long a node may take to stop, and all nodes to serve.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,17 +39,13 @@ pub struct Local {
     /// The directory of a cluster that was made for the drill, to be removed at the end.
     temporary: Option<PathBuf>,
     disks: Vec<PathBuf>,
-    /// Whether nodes have their own wall clocks.
-    clocks: bool,
+    setup: Setup,
+    /// The nodes that run another program than the setup's.
+    programs: BTreeMap<String, PathBuf>,
     /// The repairs that an existing cluster still needs if the drill ends early.
     repairs: Vec<Fault>,
     /// The nodes that the drill has started. One that hangs early has no pid file.
     started: Vec<Child>,
-    /// How long a drain, a rebalance or a change of the number of nodes may take.
-    timeout: Duration,
-    /// The configuration options of new nodes.
-    settings: Vec<(String, String)>,
-    interrupts: Interrupts,
     /// Receives messages about the cleanup, which cannot return errors.
     warn: fn(&str),
 }
@@ -87,74 +89,21 @@ impl Local {
     /// # Errors
     /// The directory contains no valid cluster.
     pub fn open(drill: &Drill, directory: &Path, warn: fn(&str)) -> Result<Self, ClusterError> {
-        Ok(Self::new(drill, Layout::open(directory)?, warn))
+        Ok(Self::new(Setup::of(drill)?, Layout::open(directory)?, warn))
     }
 
-    fn new(drill: &Drill, layout: Layout, warn: fn(&str)) -> Self {
+    fn new(setup: Setup, layout: Layout, warn: fn(&str)) -> Self {
         Self {
             layout,
             network: None,
             temporary: None,
             disks: Vec::new(),
-            clocks: false,
+            setup,
+            programs: BTreeMap::new(),
             repairs: Vec::new(),
             started: Vec::new(),
-            timeout: drill.timeout,
-            settings: drill.plan.settings.clone().into_iter().collect(),
-            interrupts: drill.interrupts.clone(),
             warn,
         }
-    }
-
-    /// Starts temporary nodes with this policy file. With `witness`, the last only votes. `warn`
-    /// receives messages about the cleanup.
-    ///
-    /// # Errors
-    /// The nodes or their environment cannot be set up, or the user interrupts.
-    pub fn create(drill: &Drill, policy: Option<&Path>, witness: bool, warn: fn(&str)) -> Result<Self, DrillError> {
-        let Drill { plan, interrupts, .. } = drill;
-        let directory = std::env::temp_dir().join(format!("warren-drill-{:08x}", rand::random::<u32>()));
-        let network = plan.network.then(|| Network::create(plan.nodes)).transpose()?;
-        let mut settings: Vec<(String, String)> = plan.settings.clone().into_iter().collect();
-        if network.is_some() {
-            // Clients connect over the bridge, not over loopback.
-            settings.push(("users.loopback-only".to_owned(), "[]".to_owned()));
-        }
-        let options = Options {
-            nodes: Some(plan.nodes),
-            amqp_port: Some(0),
-            http_port: Some(0),
-            policy,
-            settings: &settings,
-            witness,
-        };
-        let layout = Layout::open_or_create(&directory, &options).map_err(FaultError::from)?;
-        let mut local = Self::new(drill, layout, warn);
-        (local.network, local.temporary, local.clocks) = (network, Some(directory), jumps(plan));
-        if let Some(network) = &local.network {
-            for (node, address) in local.layout.nodes.iter().zip(network.addresses()) {
-                network::listen(&node.config_file(), *address, network.addresses())?;
-            }
-            local.layout = Layout::open(&local.layout.directory).map_err(FaultError::from)?;
-        }
-        if let Some(size) = plan.disk {
-            for node in &local.layout.nodes {
-                disk::mount(&node.config.node.data, size.get())?;
-                local.disks.push(node.config.node.data.clone());
-            }
-        }
-        let names: Vec<String> = local.layout.nodes.iter().map(|node| node.name.clone()).collect();
-        for name in &names {
-            local.start(name)?;
-        }
-        local.wait_until("is ready", interrupts, |node| local.view(&node.name).map(drop))?;
-        if policy.is_some() {
-            local.wait_until("has applied the policies", interrupts, |node| {
-                let view: PoliciesView = Self::client(node).get("/api/policies", &[])?;
-                if view.policies.is_empty() { Err(FaultError::NoPolicies) } else { Ok(()) }
-            })?;
-        }
-        Ok(local)
     }
 
     /// Stops the nodes but keeps their directory, so that the user can find out what went wrong.
@@ -165,27 +114,18 @@ impl Local {
         }
     }
 
-    /// Waits until `check` succeeds for every node; `state` describes this in errors.
-    fn wait_until(
-        &self,
-        state: &'static str,
-        interrupts: &Interrupts,
-        check: impl Fn(&Node) -> Result<(), FaultError>,
-    ) -> Result<(), DrillError> {
-        let deadline = Instant::now() + PROCESS_TIMEOUT;
-        for node in &self.layout.nodes {
-            while let Err(error) = check(node) {
-                if interrupts.count() > 0 {
-                    return Err(DrillError::Interrupted);
-                }
-                if Instant::now() > deadline {
-                    let (node, cause) = (node.name.clone(), Box::new(error));
-                    return Err(FaultError::StartTimeout { state, node, cause }.into());
-                }
-                std::thread::sleep(POLL_INTERVAL);
-            }
-        }
-        Ok(())
+    pub(crate) const fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The program that a node runs.
+    pub(crate) fn program(&self, node: &str) -> &Path {
+        self.programs.get(node).unwrap_or(&self.setup.program)
+    }
+
+    /// Makes a node run this program from its next start.
+    pub(crate) fn install(&mut self, node: &str, program: &Path) {
+        self.programs.insert(node.to_owned(), program.to_owned());
     }
 
     fn down(&mut self) {
@@ -232,11 +172,12 @@ impl Local {
             Some(network) => network.prefix(self.index_of(name)?),
             None => Vec::new(),
         };
-        if self.clocks {
+        if self.setup.clocks {
             within.extend(clock::prefix(&node.directory)?);
         }
         // The node may outlive the drill, so the drill does not wait for it.
-        let started = process::start_within(&within, node)?;
+        let started = process::start_within(&within, self.program(name), node)?;
+        self.started.retain_mut(|node| matches!(node.try_wait(), Ok(None)));
         self.started.push(started);
         Ok(())
     }
@@ -260,10 +201,10 @@ impl Local {
     fn drain(&self, name: &str) -> Result<(), FaultError> {
         let client = Self::client(self.node(name)?);
         let mut view: DrainView = client.put(&drain_path(name), &())?;
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + self.setup.timeout;
         while view.moving + view.waiting > 0 {
             if Instant::now() > deadline {
-                return Err(FaultError::DrainTimeout(name.to_owned(), self.timeout.as_secs()));
+                return Err(FaultError::DrainTimeout(name.to_owned(), self.setup.timeout.as_secs()));
             }
             std::thread::sleep(POLL_INTERVAL);
             view = client.get(&drain_path(name), &[])?;
@@ -294,6 +235,15 @@ impl Local {
             Fault::Tear(node) => {
                 self.wait_for_exit(node)?;
                 disk::tear(&self.node(node)?.config.node.data)
+            }
+            Fault::Damage(node, damage, seed) => {
+                self.wait_for_exit(node)?;
+                damage.inflict(self.node(node)?, *seed)
+            }
+            Fault::FailDisk(node) => disk::fail(&self.node(node)?.config.node.data),
+            Fault::CyclePower(node) => {
+                self.wait_for_exit(node)?;
+                disk::cycle_power(&self.node(node)?.config.node.data)
             }
             Fault::Fill(node) => disk::fill(&self.node(node)?.config.node.data),
             Fault::Free(node) => disk::free(&self.node(node)?.config.node.data),
@@ -329,6 +279,13 @@ impl Local {
     fn view(&self, node: &str) -> Result<ClusterView, FaultError> {
         Self::client(self.node(node)?).get("/api/nodes", &[]).map_err(FaultError::from)
     }
+}
+
+/// A field of `/proc/PID/status` in bytes, if the node runs.
+pub(crate) fn memory(node: &Node, field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process::running(node)?.as_raw_pid())).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+    line.split_whitespace().next()?.parse::<u64>().ok().map(|kibibytes| kibibytes * 1024)
 }
 
 fn drain_path(node: &str) -> String {
@@ -393,10 +350,7 @@ impl Cluster for Local {
     }
 
     fn peak_memory(&self, node: &str) -> Option<u64> {
-        let pid = process::running(self.node(node).ok()?)?;
-        let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-        line.split_whitespace().next()?.parse::<u64>().ok().map(|kibibytes| kibibytes * 1024)
+        memory(self.node(node).ok()?, "VmHWM:")
     }
 
     fn raft_leader(&self, node: &str) -> Result<Option<String>, FaultError> {

@@ -231,6 +231,12 @@ pub(super) fn listen(file: &Path, own: IpAddr, all: &[IpAddr]) -> Result<(), Fau
     for (section, port) in [("amqp", AMQP), ("http", HTTP), ("peer", PEER), ("membership", MEMBERSHIP)] {
         config[section]["listen"] = value(SocketAddr::new(own, port).to_string());
     }
+    // The listeners of the optional protocols keep their ports.
+    for listen in config.iter_mut().filter_map(|(_, section)| section.as_table_like_mut()?.get_mut("listen")) {
+        if let Some(address) = listen.as_str().and_then(|text| text.parse::<SocketAddr>().ok()) {
+            *listen = value(SocketAddr::new(own, address.port()).to_string());
+        }
+    }
     let seeds: Array = all.iter().map(|address| SocketAddr::new(*address, MEMBERSHIP).to_string()).collect();
     config["cluster"]["seeds"] = value(seeds);
     Ok(std::fs::write(file, config.to_string()).map_err(ClusterError::file("write", file))?)

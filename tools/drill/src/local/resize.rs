@@ -4,25 +4,21 @@ use std::time::Instant;
 
 use warren_http_client::Client;
 use warren_http_client::model::{BalanceView, DecommissionRequest, MoveRow, RebalanceRequest, RebalanceState};
-use warren_local_cluster::{ClusterError, Layout, Options};
+use warren_local_cluster::ClusterError;
 
-use super::{Local, POLL_INTERVAL};
-use crate::{Cluster, FaultError};
+use super::{Local, POLL_INTERVAL, disk};
+use crate::{Cluster, Fault, FaultError};
 
 impl Local {
     /// A client of the first node, which stays in the cluster.
     pub(super) fn first_client(&self) -> Result<Client, FaultError> {
         let first = self.layout.nodes.first().ok_or_else(|| ClusterError::NoCluster(self.layout.directory.clone()))?;
-        Ok(Client::with_timeout(first.target(), self.timeout))
+        Ok(Client::with_timeout(first.target(), self.setup.timeout))
     }
 
     /// Starts new nodes until there are `count`, and waits until they serve clients.
     pub(super) fn grow(&mut self, count: usize) -> Result<(), FaultError> {
-        let (nodes, settings, old) = (Some(count), &self.settings, self.layout.nodes.len());
-        let options = Options { nodes, amqp_port: Some(0), http_port: Some(0), policy: None, settings, witness: false };
-        self.layout = Layout::open_or_create(&self.layout.directory, &options)?;
-        let names: Vec<String> = self.layout.nodes.iter().skip(old).map(|node| node.name.clone()).collect();
-        names.iter().try_for_each(|name| self.start(name))?;
+        let names = self.add_nodes(count)?;
         self.await_change("the new nodes to join", |_| names.iter().all(|name| self.accepts_clients(name).is_ok()))
     }
 
@@ -37,6 +33,16 @@ impl Local {
         Ok(())
     }
 
+    /// Deletes the last node, which has been decommissioned, so that a new node can take its name.
+    pub(crate) fn discard_last(&mut self) -> Result<(), FaultError> {
+        let Some(name) = self.layout.nodes.last().map(|node| node.name.clone()) else { return Ok(()) };
+        self.apply(&Fault::Kill(name.clone()))?;
+        self.wait_for_exit(&name)?;
+        let Some(node) = self.layout.nodes.pop() else { return Ok(()) };
+        self.disks.extract_if(.., |mount| *mount == node.config.node.data).for_each(|mount| disk::unmount(&mount));
+        std::fs::remove_dir_all(&node.directory).map_err(FaultError::file(&node.directory))
+    }
+
     /// Rebalances replicas and leaders, and waits for the end.
     pub(super) fn rebalance_replicas(&self) -> Result<(), FaultError> {
         self.first_client()?.post::<Vec<MoveRow>>("/api/balance/rebalance", &RebalanceRequest::default())?;
@@ -46,13 +52,13 @@ impl Local {
     }
 
     fn await_change(&self, what: &'static str, is_done: impl Fn(&BalanceView) -> bool) -> Result<(), FaultError> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + self.setup.timeout;
         while !is_done(&self.balance()?) {
-            if self.interrupts.count() > 0 {
+            if self.setup.interrupts.count() > 0 {
                 return Err(FaultError::Interrupted);
             }
             if Instant::now() > deadline {
-                return Err(FaultError::Timeout { what, seconds: self.timeout.as_secs() });
+                return Err(FaultError::Timeout { what, seconds: self.setup.timeout.as_secs() });
             }
             std::thread::sleep(POLL_INTERVAL * 2);
         }

@@ -33,7 +33,8 @@ pub enum Protocol {
 type Closing = Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send>>;
 
 /// A publisher's connection. Its messages count from 1.
-pub(crate) trait Sender: Send {
+pub trait Sender: Send {
+    /// The connection, for its turns.
     fn connection(&mut self) -> &mut dyn Connection;
 
     /// The number of bytes that wait to be written.
@@ -44,31 +45,51 @@ pub(crate) trait Sender: Send {
         true
     }
 
-    /// `sequence` selects the message's group.
+    /// Queues a message. `sequence` selects its group.
+    ///
+    /// # Errors
+    /// The connection has failed.
     fn send(&mut self, sequence: u64, body: Bytes) -> Result<(), ClientError>;
 
     /// The next messages that have an answer, and whether it is a confirm. They may have been answered before.
+    ///
+    /// # Errors
+    /// The connection has failed.
     fn next_answer(&mut self) -> Result<Option<(RangeInclusive<u64>, bool)>, ClientError>;
 
+    /// Closes the connection gracefully.
     fn close(self: Box<Self>) -> Closing;
 }
 
 /// An event on a consumer's connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Received {
-    Message { stamp: Option<Stamp>, redelivered: bool },
+pub enum Received {
+    /// A delivery.
+    Message {
+        /// The stamp, if the body has one.
+        stamp: Option<Stamp>,
+        /// Whether the broker marked it as redelivered.
+        redelivered: bool,
+    },
+    /// The broker cancelled the consumer.
     Cancellation,
 }
 
 /// A consumer's connection.
-pub(crate) trait Receiver: Send {
+pub trait Receiver: Send {
+    /// The connection, for its turns.
     fn connection(&mut self) -> &mut dyn Connection;
 
+    /// The next event that has arrived.
+    ///
+    /// # Errors
+    /// The connection has failed.
     fn next(&mut self) -> Result<Option<Received>, ClientError>;
 
     /// Acknowledges all complete messages if they need it, and returns whether any is new.
     fn acknowledge(&mut self) -> bool;
 
+    /// Closes the connection gracefully.
     fn close(self: Box<Self>) -> Closing;
 }
 
@@ -92,4 +113,24 @@ pub(crate) async fn receiver(endpoints: &Endpoints, plan: &ConsumerPlan) -> Resu
         Protocol::Stomp => Box::new(stomp::Consuming::open(endpoints.socket().await?, plan).await?),
         Protocol::Mqtt => Box::new(mqtt::Consuming::open(endpoints.socket().await?, plan).await?),
     })
+}
+
+impl PublisherPlan {
+    /// Makes one attempt to connect to the first URI, for a caller that drives the connection itself.
+    ///
+    /// # Errors
+    /// The broker is unreachable or refuses.
+    pub async fn connect(&self) -> Result<Box<dyn Sender>, LoadError> {
+        sender(&Endpoints::new(&self.uris, true, self.timeout), self, None).await
+    }
+}
+
+impl ConsumerPlan {
+    /// Makes one attempt to connect to the first URI, for a caller that drives the connection itself.
+    ///
+    /// # Errors
+    /// The broker is unreachable or refuses.
+    pub async fn connect(&self) -> Result<Box<dyn Receiver>, LoadError> {
+        receiver(&Endpoints::new(&self.uris, true, self.timeout), self).await
+    }
 }

@@ -1,0 +1,262 @@
+//! What must hold after every step, after every repair, and at the end of a run.
+
+use std::sync::Arc;
+
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use warren_http_client::encode;
+use warren_http_client::model::{BalanceView, IncidentsView};
+use warren_local_cluster::{Node, process};
+
+use super::Chaos;
+use super::run::{Run, definitions};
+use super::site::{Site, supports};
+use super::workload::{Clients, Running};
+use crate::local::{files, memory};
+use crate::{Cluster, DrillError, Fault, Local};
+
+/// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
+const RESOURCES: [(&str, u64); 3] = [("open files", 64), ("MiB of memory", 192), ("MiB on disk", 96)];
+
+/// The highest use of each of the [`RESOURCES`] by any node.
+pub(super) type Usage = [u64; 3];
+
+fn usage(node: &Node) -> Usage {
+    let descriptors =
+        process::running(node).and_then(|pid| std::fs::read_dir(format!("/proc/{}/fd", pid.as_raw_pid())).ok());
+    let disk: u64 = files(&node.config.node.data).iter().map(|(_, length)| length).sum();
+    [descriptors.map_or(0, Iterator::count) as u64, memory(node, "RssAnon:").unwrap_or(0) >> 20, disk >> 20]
+}
+
+fn check_ledgers(flows: &[Arc<Running>]) -> Result<(), DrillError> {
+    for running in flows {
+        if let Some(violation) = running.ledger.lock().violations().first() {
+            return Err(DrillError::Violation(format!("{}: {violation}", running.flow.name)));
+        }
+    }
+    Ok(())
+}
+
+impl Chaos {
+    /// Waits until `lacks` has nothing to report for any flow.
+    fn await_flows(
+        &self,
+        what: &str,
+        flows: &[Arc<Running>],
+        lacks: impl Fn(&Running) -> Option<String>,
+    ) -> Result<(), DrillError> {
+        let describe = |running: &Arc<Running>| {
+            let (lack, error) = (lacks(running)?, running.last_error.lock().clone());
+            Some(format!("{}: {lack} (last error: {})", running.flow.name, error.as_deref().unwrap_or("none")))
+        };
+        self.eventually(what, || {
+            check_ledgers(flows)?;
+            let lacking: Vec<String> = flows.iter().filter_map(describe).collect();
+            Ok(if lacking.is_empty() { Ok(()) } else { Err(lacking.join("; ")) })
+        })
+    }
+}
+
+impl Site {
+    /// Takes the next step towards a healthy cluster, as an operator would. The inner error says what is missing.
+    fn recover(&mut self, is_current: bool) -> Result<Result<(), String>, DrillError> {
+        self.check_exits()?;
+        for node in self.exited().into_iter().filter(|node| self.faulty_disks.contains(node)).collect::<Vec<_>>() {
+            // A node refuses to start from a corrupt database, and the remedy is a new disk.
+            if self.was_damaged && self.damaged.as_ref() == Some(&node) && !self.is_leaving(&node) {
+                self.local.inject(&Fault::Wipe(node.clone()))?;
+                self.damaged = None;
+            }
+            self.local.inject(&Fault::Start(node))?;
+        }
+        if self.has_commands() {
+            return Ok(Err("a command has not ended".to_owned()));
+        }
+        if let Some(node) = self.drained.first().cloned() {
+            let undrained = if self.is_leaving(&node) { Ok(()) } else { self.run(&["node", "undrain", &node]) };
+            if undrained.is_err() {
+                return Ok(undrained);
+            }
+            self.drained.remove(&node);
+        }
+        if self.is_shrinking {
+            let last = self.node(self.nodes().len() - 1).name.clone();
+            let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
+            // A node that has not joined yet is missing from the list too, but keeps running.
+            if view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) && self.exited().contains(&last) {
+                self.local.discard_last()?;
+                self.is_shrinking = false;
+            } else {
+                let requested = self.run(&["node", "decommission", &last, "--timeout", "2s"]);
+                return Ok(requested.and(Err(format!("{last} has not left"))));
+            }
+        }
+        if is_current {
+            self.review_incidents()?;
+        }
+        let is_ready = |node: &Node| {
+            let client = warren_http_client::Client::with_timeout(node.target(), self.local.setup().timeout);
+            client.get::<IgnoredAny>("/api/nodes", &[]).map(drop).map_err(|error| format!("{}: {error}", node.name))
+        };
+        Ok(self.nodes().iter().try_for_each(is_ready).and_then(|()| self.run(&["status", "--strict"])))
+    }
+
+    fn review_incidents(&self) -> Result<(), DrillError> {
+        let client = self.client(0);
+        for incident in client.get::<IncidentsView>("/api/incidents", &[]).unwrap_or_default().incidents {
+            if !self.was_damaged {
+                let (node, kind, text) = (incident.node, incident.kind, incident.text);
+                return Err(DrillError::Violation(format!(
+                    "{node} reports an incident without damage: {kind}: {text}"
+                )));
+            }
+            let _ = client.delete::<IgnoredAny>(&format!("/api/incidents/{}", encode(&incident.id)), &[]);
+        }
+        Ok(())
+    }
+
+    /// Repairs and compares all replicas.
+    fn verify(&self) -> Result<Result<(), String>, DrillError> {
+        let client = warren_http_client::Client::with_timeout(self.responsive(0).target(), self.local.setup().timeout);
+        let queues: Vec<Value> = match client.post("/api/verify", &serde_json::json!({})) {
+            Ok(queues) => queues,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        if let Some(queue) = queues.iter().find(|queue| queue["differences"].get(0).is_some()) {
+            return Err(DrillError::Violation(format!("replicas differ: {queue}")));
+        }
+        let is_intact = |replica: &Value| replica["state"] == "verified" || replica["state"] == "repaired";
+        let is_verified = |queue: &&Value| queue["replicas"].as_array().is_some_and(|it| it.iter().all(is_intact));
+        Ok(queues.iter().find(|queue| !is_verified(queue)).map_or(Ok(()), |queue| Err(queue.to_string())))
+    }
+
+    fn check_definitions(&self) -> Result<(), String> {
+        let exists =
+            |path: &String| self.client(0).get::<IgnoredAny>(path, &[]).map_err(|error| format!("{path}: {error}"));
+        self.definitions.iter().try_for_each(|path| exists(path).map(drop))
+    }
+
+    fn check_logs(&self) -> Result<(), DrillError> {
+        for node in self.nodes() {
+            let log = std::fs::read(node.log_file()).unwrap_or_default();
+            if let Some(line) = String::from_utf8_lossy(&log).lines().find(|line| line.contains("panicked")) {
+                return Err(DrillError::Violation(format!("{}: {line}", node.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the queues that clients can see.
+    fn delete_queues(&self) {
+        let client = self.client(0);
+        for queue in client.get::<Vec<Value>>("/api/queues", &[]).unwrap_or_default() {
+            let [vhost, name] = ["vhost", "name"].map(|key| encode(queue[key].as_str().unwrap_or_default()));
+            // A standby refuses, and follows the active site.
+            let _ = client.delete::<IgnoredAny>(&format!("/api/queues/{vhost}/{name}"), &[]);
+        }
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn check_safety(&self) -> Result<(), DrillError> {
+        self.sites.iter().try_for_each(|site| site.check_logs().and_then(|()| site.check_exits()))?;
+        check_ledgers(&self.flows)
+    }
+
+    pub(super) fn await_flows(&self, what: &str, lacks: impl Fn(&Running) -> Option<String>) -> Result<(), DrillError> {
+        self.chaos.await_flows(what, &self.flows, lacks)
+    }
+
+    /// Whether all nodes have incidents and verification, which release 1ce3825 lacks.
+    fn is_current(&self) -> bool {
+        let mut programs: Vec<_> =
+            self.sites.iter().flat_map(|site| site.nodes().iter().map(|node| site.local.program(&node.name))).collect();
+        programs.dedup();
+        programs.iter().all(|program| supports(program, &["queues", "verify"]))
+    }
+
+    /// Ends all faults, and waits until every site is healthy, has repaired all damage and has all its definitions.
+    pub(super) fn settle(&mut self) -> Result<(), DrillError> {
+        self.heal()?;
+        let (chaos, is_current) = (self.chaos, self.is_current());
+        chaos.eventually("a healthy cluster", || {
+            let mut state = Ok(());
+            // The health of one site depends on the other, so both must make progress.
+            for site in &mut self.sites {
+                let mut recovered = site.recover(is_current)?;
+                if recovered.is_ok() && is_current && site.damaged.is_some() {
+                    recovered = site.verify()?;
+                }
+                state = state.and(recovered);
+            }
+            Ok(state)
+        })?;
+        for site in &mut self.sites {
+            chaos.eventually("an acknowledged definition", || Ok(site.check_definitions()))?;
+            site.faulty_disks.clear();
+            (site.damaged, site.is_applying) = (None, false);
+        }
+        self.publish_endpoints();
+        Ok(())
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        let all = self.sites.iter().flat_map(Site::nodes).map(usage);
+        all.fold(Usage::default(), |most, usage| std::array::from_fn(|index| most[index].max(usage[index])))
+    }
+
+    /// The final checks.
+    pub(super) fn finish(&mut self, baseline: &Usage) -> Result<(), DrillError> {
+        self.settle()?;
+        self.chaos.eventually("the backups", || {
+            let is_running = self.backups.iter_mut().any(|backup| matches!(backup.command.try_wait(), Ok(None)));
+            Ok(if is_running { Err("one has not ended".to_owned()) } else { Ok(()) })
+        })?;
+        for running in &self.flows {
+            running.drain_from.send_replace(Some(running.ledger.lock().published()));
+        }
+        self.await_flows("all confirmed messages", |running| {
+            let stalled = || (!running.has_recovered()).then(|| "the publisher gets no confirms".to_owned());
+            stalled().or_else(|| running.ledger.lock().missing())
+        })?;
+        self.clients.stop();
+        if self.is_current() {
+            self.sites.iter().try_for_each(|site| self.chaos.eventually("equal replicas", || site.verify()))?;
+            self.sites.iter().try_for_each(Site::review_incidents)?;
+        }
+        self.check_restore()?;
+        self.chaos.eventually("resources to be released", || {
+            self.sites.iter().for_each(Site::delete_queues);
+            let used = self.usage().into_iter().zip(baseline).zip(RESOURCES);
+            let mut excess = used.filter(|((now, before), (_, slack))| *now > *before + slack);
+            Ok(excess.next().map_or(Ok(()), |((now, before), (unit, _))| Err(format!("{now} {unit}, {before} before"))))
+        })?;
+        self.check_safety()
+    }
+
+    /// Restores the last complete backup into a new cluster, which must have the backlogs of that time.
+    fn check_restore(&mut self) -> Result<(), DrillError> {
+        self.backups.retain_mut(|backup| backup.command.wait().is_ok_and(|status| status.success()));
+        let Some(mut backup) = self.backups.pop() else { return Ok(()) };
+        let restored = |(index, mut ledger): (usize, super::ledger::Ledger)| {
+            let original = &self.flows[index];
+            ledger.extend_to(original.ledger.lock().published());
+            Running::new(original.flow.clone(), ledger)
+        };
+        let flows: Vec<Arc<Running>> = std::mem::take(&mut backup.ledgers).into_iter().map(restored).collect();
+        let site = Site::new(Local::set_up(self.chaos.plain_setup(1), self.chaos.say)?);
+        let (file, directory) = (definitions(flows.iter().map(|it| &it.flow)), backup.directory.to_string_lossy());
+        self.chaos.eventually("the definitions of the restore", || {
+            Ok(site.client(0).post::<IgnoredAny>("/api/definitions", &file).map(drop).map_err(|it| it.to_string()))
+        })?;
+        let mut clients = Clients::new(&self.chaos.runtime, 0);
+        clients.connect_to(site.endpoints(0));
+        for running in &flows {
+            // The policies name nodes that this cluster lacks.
+            let restore = ["restore", &directory, "--messages-only", "--queue", &running.flow.name];
+            site.run(&restore).map_err(DrillError::Violation)?;
+            clients.read(running);
+        }
+        self.chaos.await_flows("the restored messages", &flows, |running| running.ledger.lock().missing())
+    }
+}

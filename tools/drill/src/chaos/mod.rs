@@ -1,0 +1,113 @@
+//! The chaos drill: random faults and operations on real processes, with clients of all protocols.
+//!
+//! - `schedule`: what a seed generates; `topology`: the clusters and their policies
+//! - `run`: executes a schedule, with `faults` and `operations` on a `site`; `relay`: the network between sites
+//! - `workload`: the clients; `ledger`: checks what they saw; `checks`: all other checks
+
+mod checks;
+mod faults;
+mod ledger;
+mod operations;
+mod relay;
+mod run;
+mod schedule;
+mod site;
+mod topology;
+mod workload;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use tokio::runtime::Handle;
+use warren_local_cluster::Interrupts;
+
+use self::run::Run;
+pub use self::schedule::Schedule;
+pub use self::topology::Topology;
+pub use self::workload::Workload;
+use crate::{DrillError, FaultError};
+
+/// How schedules are executed.
+#[derive(Debug)]
+pub struct Chaos {
+    /// The build under test.
+    pub program: PathBuf,
+    /// An earlier release that the nodes run until they are upgraded.
+    pub upgrade_from: Option<PathBuf>,
+    /// How long the cluster may take to recover once the faults have ended.
+    pub timeout: Duration,
+    /// The maximum number of runs to shorten a failing schedule.
+    pub shrink_runs: usize,
+    /// The runtime of the clients.
+    pub runtime: Handle,
+    /// Ends a run early.
+    pub interrupts: Interrupts,
+    /// Receives the progress.
+    pub say: fn(&str),
+}
+
+/// The result of one schedule.
+#[derive(Debug, Serialize)]
+pub struct Outcome {
+    /// The schedule's seed.
+    pub seed: u32,
+    /// The schedule's topology.
+    pub topology: Topology,
+    /// The number of faults and operations that applied.
+    pub steps: usize,
+    /// The number of confirmed messages.
+    pub confirmed: usize,
+    /// The duration of the run, without shortening.
+    pub seconds: u64,
+    /// The broken guarantee, if the run failed.
+    pub failure: Option<String>,
+    /// The file with the shortened schedule, if the run failed.
+    pub schedule: Option<PathBuf>,
+}
+
+impl Chaos {
+    /// Executes a schedule on temporary nodes. After a failure, their files are kept.
+    ///
+    /// # Errors
+    /// The nodes cannot be set up, or the user interrupts.
+    pub fn run(&self, schedule: &Schedule) -> Result<Outcome, DrillError> {
+        let (begin, mut run) = (Instant::now(), Run::new(self, schedule)?);
+        let failure = failure_of(&mut run)?;
+        let mut outcome = Outcome {
+            seed: schedule.seed,
+            topology: schedule.topology,
+            steps: run.applied,
+            confirmed: run.flows.iter().map(|running| running.ledger.lock().confirmed().count()).sum(),
+            seconds: begin.elapsed().as_secs(),
+            failure,
+            schedule: None,
+        };
+        let Some(failure) = &outcome.failure else { return Ok(outcome) };
+        (self.say)(&format!("failed: {failure}"));
+        run.sites.iter_mut().for_each(|site| site.local.keep());
+        let (path, mut executed) = (run.sites[0].directory().join("schedule.toml"), schedule.clone());
+        executed.step.truncate(run.executed);
+        drop(run);
+        let save = |schedule: &Schedule| std::fs::write(&path, schedule.to_toml()).map_err(FaultError::file(&path));
+        save(&executed)?;
+        executed.shorten(self.shrink_runs, |shorter| {
+            (self.say)(&format!("trying {} steps", shorter.step.len()));
+            let fails = failure_of(&mut Run::new(self, shorter)?)?.is_some();
+            if fails {
+                save(shorter)?;
+            }
+            Ok::<_, DrillError>(fails)
+        })?;
+        outcome.schedule = Some(path);
+        Ok(outcome)
+    }
+}
+
+/// Executes a run. A step that cannot be carried out fails it too, such as a stop that does not end.
+fn failure_of(run: &mut Run<'_>) -> Result<Option<String>, DrillError> {
+    match run.execute() {
+        Err(DrillError::Interrupted) => Err(DrillError::Interrupted),
+        ended => Ok(ended.err().map(|error| error.to_string())),
+    }
+}

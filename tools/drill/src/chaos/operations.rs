@@ -1,0 +1,165 @@
+//! The steps that an operator takes. Each returns whether it applied.
+
+use std::path::PathBuf;
+use std::process::Child;
+
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::ledger::Ledger;
+use super::run::Run;
+use super::schedule::{Action, Step};
+use super::topology::{MAIN_POLICY, Topology};
+use crate::{DrillError, FaultError};
+
+/// The limit for joins.
+pub(super) const MAX_NODES: usize = 6;
+/// Decommissioning keeps the nodes that policies name.
+const MIN_NODES: usize = 3;
+const MAX_PARTITIONS: u32 = 6;
+/// How many nodes import the same file at the same time.
+const IMPORTERS: usize = 3;
+
+/// A backup that was started.
+pub(super) struct Backup {
+    pub(super) command: Child,
+    pub(super) directory: PathBuf,
+    /// The ledgers of the flows with a backlog when it began, by the flows' index.
+    pub(super) ledgers: Vec<(usize, Ledger)>,
+}
+
+impl Drop for Backup {
+    fn drop(&mut self) {
+        let _ = (self.command.kill(), self.command.wait());
+    }
+}
+
+impl Run<'_> {
+    pub(super) fn operate(&mut self, step: &Step) -> Result<bool, DrillError> {
+        let (topology, site) = (self.schedule.topology, &mut self.sites[step.site]);
+        let (node, count) = (site.node(step.node).name.clone(), site.nodes().len());
+        match step.action {
+            Action::Declare => self.define(step, 1),
+            Action::Import => self.define(step, IMPORTERS),
+            Action::Policy => {
+                site.policies.placement = step.choice as usize;
+                self.apply_policies(step.site, step.node)?;
+            }
+            Action::Partitions if site.policies.partitions < MAX_PARTITIONS => {
+                site.policies.partitions += 1;
+                self.apply_policies(step.site, step.node)?;
+            }
+            Action::SiteMode => {
+                site.policies.is_federated ^= true;
+                self.apply_policies(step.site, step.node)?;
+            }
+            Action::Switchover if topology == Topology::Standby => {
+                // The active site refuses.
+                self.sites.iter_mut().try_for_each(|site| site.operate(step.node, &["standby", "take-over"]))?;
+            }
+            Action::Switchover => {
+                let primary = ["node-1", "node-2"][step.choice as usize % 2];
+                site.operate(step.node, &["policy", "primary", MAIN_POLICY, primary])?;
+            }
+            Action::Rebalance => site.operate(step.node, &["queues", "rebalance", "--timeout", "5s"])?,
+            Action::Drain if site.drained.is_empty() && !site.is_leaving(&node) => {
+                site.operate(step.choice as usize, &["node", "drain", &node, "--timeout", "5s"])?;
+                site.drained.insert(node);
+            }
+            Action::Join if count < MAX_NODES && !site.is_shrinking => {
+                site.local.add_nodes(count + 1)?;
+                self.publish_endpoints();
+            }
+            Action::Decommission if count > MIN_NODES && !site.is_shrinking => {
+                let last = site.node(count - 1).name.clone();
+                site.operate(step.node, &["node", "decommission", &last, "--timeout", "5s"])?;
+                site.is_shrinking = true;
+            }
+            Action::Backup => return self.back_up(step),
+            Action::Upgrade => return self.upgrade(step.site),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Writes a site's policy file, and returns its path.
+    pub(super) fn write_policies(&self, index: usize) -> Result<String, FaultError> {
+        let (site, peer) = (&self.sites[index], self.peers.get(index).map_or(&[][..], Vec::as_slice));
+        let path = site.directory().join(format!("policies-{}.toml", self.executed));
+        let text = self.schedule.topology.policy_file(index, site.policies, peer);
+        std::fs::write(&path, text).map_err(FaultError::file(&path))?;
+        Ok(path.to_string_lossy().into_owned())
+    }
+
+    fn apply_policies(&mut self, index: usize, node: usize) -> Result<(), FaultError> {
+        let file = self.write_policies(index)?;
+        // The file replaces all policies, and a standby follows the active site.
+        for site in &mut self.sites {
+            site.definitions.retain(|path| !path.starts_with("/api/policies/"));
+            site.is_applying = true;
+        }
+        self.sites[index].operate(node, &["policy", "apply", &file])
+    }
+
+    /// Declares a queue, an exchange and a policy, while `importers` nodes import one file with others.
+    fn define(&mut self, step: &Step, importers: usize) {
+        let (name, site) = (format!("defined-{}", self.executed), &mut self.sites[step.site]);
+        let imported = format!("imported-{}", self.executed);
+        let object = |name: &str| {
+            json!({
+                "name": name, "vhost": "/", "durable": true, "auto_delete": false, "arguments": {}, "type": "direct",
+                "pattern": "^unused$", "definition": {"max-length": 10}, "priority": 2, "apply-to": "queues",
+            })
+        };
+        let sections = ["queues", "exchanges", "policies"];
+        let file = Value::from_iter(sections.map(|section| (section, json!([object(&imported)]))));
+        let path = |section: &str, name: &str| format!("/api/{section}/%2F/{name}");
+        let clients: Vec<_> = (0..importers + sections.len()).map(|nth| site.client(step.node + nth)).collect();
+        let acknowledged: Vec<String> = std::thread::scope(|scope| {
+            let (file, imported, name) = (&file, &imported, &name);
+            let requests: Vec<_> = (clients.iter().enumerate())
+                .map(|(nth, client)| {
+                    scope.spawn(move || match sections.get(nth).map(|section| path(section, name)) {
+                        Some(path) => client.put::<IgnoredAny>(&path, &object(name)).map(|_| vec![path]),
+                        None => (client.post::<IgnoredAny>("/api/definitions", file))
+                            .map(|_| sections.map(|section| path(section, imported)).into()),
+                    })
+                })
+                .collect();
+            requests.into_iter().filter_map(|request| request.join().ok()?.ok()).flatten().collect()
+        });
+        let lasts = |path: &String| !site.is_applying || !path.starts_with("/api/policies/");
+        let lasting: Vec<String> = acknowledged.into_iter().filter(lasts).collect();
+        site.definitions.extend(lasting);
+    }
+
+    fn back_up(&mut self, step: &Step) -> Result<bool, DrillError> {
+        if step.site != 0 {
+            return Ok(false);
+        }
+        let directory = self.sites[0].directory().join(format!("backup-{}", self.executed));
+        let with_backlog = self.flows.iter().enumerate().filter(|(_, running)| running.flow.name.starts_with("idle"));
+        let ledgers = with_backlog.map(|(index, running)| (index, running.ledger.lock().snapshot())).collect();
+        let command = self.sites[0].spawn(step.node, &["backup", &directory.to_string_lossy()])?;
+        self.backups.push(Backup { command, directory, ledgers });
+        Ok(true)
+    }
+
+    /// Stops the next node that runs the earlier release, and starts it with the current one.
+    pub(super) fn upgrade(&mut self, index: usize) -> Result<bool, DrillError> {
+        // A standby is upgraded before its active site.
+        let order = if self.schedule.topology == Topology::Standby { [1, 0] } else { [index, 0] };
+        let current = &self.chaos.program;
+        for index in order {
+            let site = &mut self.sites[index];
+            if let Some(node) = site.nodes().iter().position(|node| site.local.program(&node.name) != current) {
+                site.stop(node, 1)?;
+                let name = site.node(node).name.clone();
+                site.local.install(&name, current);
+                site.heal()?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,251 @@
+//! One run: starts the sites and the clients, and executes the steps.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::Chaos;
+use super::ledger::Ledger;
+use super::operations::{Backup, MAX_NODES};
+use super::relay::Relay;
+use super::schedule::{Action, Schedule, Step};
+use super::site::{Site, supports};
+use super::topology::Topology;
+use super::workload::{Clients, Flow, Running, SECOND_VHOST, between_sites};
+use crate::local::{Disk, Setup};
+use crate::{Damage, DrillError, FaultError, Local};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The size of a node's disk in bytes. The image is sparse.
+const DISK_SIZE: u64 = 2 << 30;
+/// The options that only builds with the chaos drill have.
+const RECENT_OPTIONS: [&str; 3] = ["cluster.snapshot-interval", "node.segment-size", "balancing.retain-moved"];
+
+pub(super) struct Run<'a> {
+    pub(super) chaos: &'a Chaos,
+    pub(super) schedule: &'a Schedule,
+    pub(super) clients: Clients,
+    pub(super) flows: Vec<Arc<Running>>,
+    pub(super) backups: Vec<Backup>,
+    pub(super) relay: Relay,
+    /// For each site, the URIs that lead to the other one.
+    pub(super) peers: Vec<Vec<String>>,
+    pub(super) sites: Vec<Site>,
+    /// The number of steps that have begun.
+    pub(super) executed: usize,
+    /// The number of faults and operations that applied.
+    pub(super) applied: usize,
+}
+
+/// A definitions file with the objects of these flows.
+pub(super) fn definitions<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Value {
+    let access = json!({"user": "guest", "vhost": SECOND_VHOST, "configure": ".*", "write": ".*", "read": ".*"});
+    let mut file = json!({
+        "vhosts": [{"name": SECOND_VHOST}], "permissions": [access], "queues": [], "exchanges": [], "bindings": [],
+    });
+    for (section, object) in flows.into_iter().flat_map(|flow| &flow.definitions) {
+        file[section].as_array_mut().into_iter().for_each(|objects| objects.push(object.clone()));
+    }
+    file
+}
+
+impl Chaos {
+    /// A cluster of this many nodes without faults.
+    pub(super) fn plain_setup(&self, nodes: usize) -> Setup {
+        Setup {
+            nodes,
+            settings: vec![("alarms.disk-free-limit".to_owned(), "32MiB".to_owned())],
+            policy: None,
+            witness: false,
+            namespaces: 0,
+            disk: None,
+            clocks: false,
+            all_protocols: true,
+            program: self.program.clone(),
+            timeout: self.timeout,
+            interrupts: self.interrupts.clone(),
+        }
+    }
+
+    /// Polls `check` until it succeeds. After the timeout, its error is a violation.
+    pub(super) fn eventually(
+        &self,
+        what: &str,
+        mut check: impl FnMut() -> Result<Result<(), String>, DrillError>,
+    ) -> Result<(), DrillError> {
+        let deadline = Instant::now() + self.timeout;
+        while let Err(state) = check()? {
+            if Instant::now() > deadline {
+                let seconds = self.timeout.as_secs();
+                return Err(DrillError::Violation(format!("waited {seconds} s for {what}: {state}")));
+            }
+            self.pause(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    fn pause(&self, time: Duration) -> Result<(), DrillError> {
+        let end = Instant::now() + time;
+        while self.interrupts.count() == 0 {
+            match end.checked_duration_since(Instant::now()) {
+                Some(left) => std::thread::sleep(left.min(POLL_INTERVAL)),
+                None => return Ok(()),
+            }
+        }
+        Err(DrillError::Interrupted)
+    }
+}
+
+impl<'a> Run<'a> {
+    /// Starts the nodes.
+    pub(super) fn new(chaos: &'a Chaos, schedule: &'a Schedule) -> Result<Self, DrillError> {
+        let topology = schedule.topology;
+        let mut setup = Setup {
+            witness: topology.has_witness(),
+            namespaces: MAX_NODES,
+            disk: Some(Disk::Image(DISK_SIZE)),
+            clocks: schedule.step.iter().any(|step| step.action == Action::JumpClock),
+            program: chaos.upgrade_from.as_ref().unwrap_or(&chaos.program).clone(),
+            ..chaos.plain_setup(topology.nodes())
+        };
+        setup.fit_to_machine(chaos.say);
+        if topology.sites().len() > 1 {
+            // Routes between two networks of namespaces would change this machine's own network.
+            setup.namespaces = 0;
+        }
+        let is_recent = supports(&setup.program, &["drill", "chaos"]);
+        let is_known = |(key, _): &(String, String)| is_recent || !RECENT_OPTIONS.contains(&key.as_str());
+        setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
+        let site = |name: &&str| {
+            let mut setup = setup.clone();
+            setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
+            Local::set_up(setup, chaos.say).map(Site::new)
+        };
+        let sites = topology.sites().iter().map(site).collect::<Result<_, _>>()?;
+
+        let mut flows: Vec<Flow> = schedule.workloads.iter().flat_map(|workload| workload.flows()).collect();
+        if topology == Topology::Sites {
+            flows.extend(between_sites());
+        }
+        let running = |(number, flow): (u32, Flow)| {
+            let copies = flow.readers.iter().map(|reader| reader.copy + 1).max().unwrap_or(1);
+            let ledger = Ledger::new(number, flow.guarantees, copies);
+            Running::new(flow, ledger)
+        };
+        Ok(Self {
+            chaos,
+            schedule,
+            clients: Clients::new(&chaos.runtime, schedule.seed.into()),
+            flows: (1..).zip(flows).map(running).collect(),
+            backups: Vec::new(),
+            relay: Relay::default(),
+            peers: Vec::new(),
+            sites,
+            executed: 0,
+            applied: 0,
+        })
+    }
+
+    /// Executes the whole schedule and all checks.
+    pub(super) fn execute(&mut self) -> Result<(), DrillError> {
+        self.provision()?;
+        self.settle()?;
+        let baseline = self.usage();
+        self.publish_endpoints();
+        self.flows.iter().for_each(|running| self.clients.start(running));
+        self.await_flows("the first confirms", |running| {
+            running.ledger.lock().confirmed().next().is_none().then(|| "nothing is confirmed".to_owned())
+        })?;
+        let begin = Instant::now();
+        for step in &self.schedule.step {
+            self.executed += 1;
+            let (site, node) = (self.schedule.topology.sites()[step.site], &self.sites[step.site].node(step.node).name);
+            let place = if step.action.is_repair() { String::new() } else { format!(" at {site} {node}") };
+            (self.chaos.say)(&format!("{:6.1} s  {}{place}", begin.elapsed().as_secs_f64(), step.action));
+            if self.step(step)? {
+                self.applied += usize::from(!step.action.is_repair());
+                self.chaos.pause(Duration::from_millis(step.pause_ms))?;
+            }
+            self.check_safety()?;
+        }
+        while self.upgrade(0)? || self.upgrade(self.sites.len() - 1)? {
+            self.settle()?;
+        }
+        self.finish(&baseline)
+    }
+
+    fn step(&mut self, step: &Step) -> Result<bool, DrillError> {
+        match step.action {
+            Action::Heal => self.heal()?,
+            Action::Settle => self.settle()?,
+            Action::CutSites => self.relay.set_cut(true),
+            Action::FlipLogTail => return self.damage(step, Some(Damage::FlipLogTail)),
+            Action::FlipBit => return self.damage(step, Some(Damage::FlipBit)),
+            Action::MisplaceBlock => return self.damage(step, Some(Damage::MisplaceBlock)),
+            Action::LoseSegments => return self.damage(step, Some(Damage::LoseSegments)),
+            Action::RollBack => return self.damage(step, Some(Damage::RollBack)),
+            Action::Wipe => return self.damage(step, None),
+            _ => return Ok(self.sites[step.site].fault(step)? || self.operate(step)?),
+        }
+        Ok(true)
+    }
+
+    pub(super) fn heal(&mut self) -> Result<(), DrillError> {
+        self.relay.set_cut(false);
+        self.sites.iter_mut().try_for_each(Site::heal)
+    }
+
+    /// Tells the clients which nodes exist. Those of a standby topology try both sites.
+    pub(super) fn publish_endpoints(&self) {
+        let is_shared = self.schedule.topology == Topology::Standby;
+        let of_site = |(index, site): (usize, &Site)| site.endpoints(if is_shared { 0 } else { index });
+        self.clients.connect_to(self.sites.iter().enumerate().flat_map(of_site).collect());
+    }
+
+    /// Creates the policies, the flows' objects and the links.
+    fn provision(&mut self) -> Result<(), DrillError> {
+        let (chaos, topology) = (self.chaos, self.schedule.topology);
+        let mut file = definitions(self.flows.iter().map(|running| &running.flow));
+        if topology == Topology::Sites {
+            for other in self.sites.iter().rev() {
+                let relayed = other.nodes().iter().map(|node| {
+                    let address = self.relay.open(node.config.amqp.listen, &chaos.runtime);
+                    Ok(format!("amqp://guest:guest@{}", address.map_err(FaultError::file(other.directory()))?))
+                });
+                self.peers.push(relayed.collect::<Result<_, FaultError>>()?);
+            }
+        }
+        for (index, site) in self.sites.iter().enumerate() {
+            if topology == Topology::Standby && index == 1 {
+                let urls: Vec<String> = self.sites[0].nodes().iter().map(warren_local_cluster::Node::url).collect();
+                let follow: Vec<&str> =
+                    ["standby", "follow"].into_iter().chain(urls.iter().map(String::as_str)).collect();
+                return chaos.eventually("the standby", || Ok(site.run(&follow)));
+            }
+            if let Some(uris) = self.peers.get(index) {
+                let (name, value) = (topology.sites()[1 - index], json!({"uri": uris, "reconnect-delay": 1}));
+                file["parameters"] =
+                    json!([{"component": "federation-upstream", "vhost": "/", "name": name, "value": value}]);
+            }
+            let policies = self.write_policies(index)?;
+            chaos.eventually("the policies", || Ok(site.run(&["policy", "apply", &policies])))?;
+            chaos.eventually("the definitions", || {
+                Ok(site.client(0).post::<IgnoredAny>("/api/definitions", &file).map(drop).map_err(|it| it.to_string()))
+            })?;
+        }
+        if topology == Topology::Sites {
+            // A link receives only what is published after it has bound its buffer.
+            let is_of_link = |binding: &Value| {
+                binding["source"] == "shared-exchange"
+                    && binding["destination"].as_str().is_some_and(|it| it.starts_with("federation:"))
+            };
+            chaos.eventually("the link", || {
+                let bindings: Vec<Value> = self.sites[0].client(0).get("/api/bindings", &[]).unwrap_or_default();
+                Ok(bindings.iter().any(is_of_link).then_some(()).ok_or_else(|| "it has no binding".to_owned()))
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,292 @@
+//! Schedules, and their generation from a seed.
+//!
+//! A step that does not apply when its turn comes is skipped, so every subsequence of a schedule is a schedule.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use super::{Topology, Workload};
+use crate::DrillError;
+
+/// The most faults between two repairs. More would leave the cluster unavailable for most of a run.
+const MAX_OPEN_FAULTS: usize = 3;
+/// The pauses after a step in milliseconds, with their weights. The longest exceeds all timeouts between nodes.
+const PAUSES: [(u64, u32); 6] = [(0, 20), (100, 20), (400, 30), (1200, 20), (3500, 9), (35_000, 1)];
+
+/// Everything that determines a run, except for timing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schedule {
+    /// The seed that generated it. It also seeds the clients.
+    pub seed: u32,
+    /// The nodes and their mode.
+    pub topology: Topology,
+    /// The workloads, which all run at the same time.
+    pub workloads: Vec<Workload>,
+    /// The nodes' configuration options.
+    pub(super) settings: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) step: Vec<Step>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Step {
+    pub(super) action: Action,
+    pub(super) site: usize,
+    /// The node's index, modulo the number of nodes at that time.
+    pub(super) node: usize,
+    /// Selects the details, such as a policy or the bit to flip.
+    pub(super) choice: u32,
+    pub(super) pause_ms: u64,
+}
+
+/// docs/chaos.md describes each action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Action {
+    Heal,
+    Settle,
+
+    Stop,
+    StopAll,
+    Kill,
+    KillAll,
+    PowerLoss,
+    PowerLossAll,
+    Freeze,
+    Isolate,
+    Cut,
+    CutSites,
+    JumpClock,
+    FillDisk,
+    FailDisk,
+
+    FlipLogTail,
+    FlipBit,
+    MisplaceBlock,
+    LoseSegments,
+    RollBack,
+    Wipe,
+
+    Declare,
+    Import,
+    Policy,
+    Partitions,
+    SiteMode,
+    Switchover,
+    Rebalance,
+    Drain,
+    Join,
+    Decommission,
+    Backup,
+    Upgrade,
+}
+
+impl Action {
+    /// Faults that last until the next repair.
+    const FAULTS: [Self; 13] = [
+        Self::Stop,
+        Self::StopAll,
+        Self::Kill,
+        Self::KillAll,
+        Self::PowerLoss,
+        Self::PowerLossAll,
+        Self::Freeze,
+        Self::Isolate,
+        Self::Cut,
+        Self::CutSites,
+        Self::JumpClock,
+        Self::FillDisk,
+        Self::FailDisk,
+    ];
+    const DAMAGE: [Self; 6] =
+        [Self::FlipLogTail, Self::FlipBit, Self::MisplaceBlock, Self::LoseSegments, Self::RollBack, Self::Wipe];
+    const OPERATIONS: [Self; 12] = [
+        Self::Declare,
+        Self::Import,
+        Self::Policy,
+        Self::Partitions,
+        Self::SiteMode,
+        Self::Switchover,
+        Self::Rebalance,
+        Self::Drain,
+        Self::Join,
+        Self::Decommission,
+        Self::Backup,
+        Self::Upgrade,
+    ];
+
+    pub(super) const fn is_repair(self) -> bool {
+        matches!(self, Self::Heal | Self::Settle)
+    }
+
+    fn fits(self, topology: Topology, upgrades: bool) -> bool {
+        match self {
+            Self::CutSites | Self::SiteMode => topology == Topology::Sites,
+            Self::Switchover => matches!(topology, Topology::PrimaryBackup | Topology::Standby),
+            Self::Join | Self::Decommission => matches!(topology, Topology::ThreeNodes | Topology::FiveNodes),
+            Self::Isolate | Self::Cut => topology.sites().len() == 1,
+            Self::Upgrade => upgrades,
+            damage if Self::DAMAGE.contains(&damage) => topology.confirms_on_two_disks(),
+            _ => true,
+        }
+    }
+
+    /// Whether it is the purpose of its topology or option, and so belongs to every such schedule.
+    const fn is_essential(self) -> bool {
+        matches!(self, Self::SiteMode | Self::Switchover | Self::Upgrade)
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+impl Schedule {
+    /// Generates `steps` faults and operations, with repairs between them. The seed chooses the topology and the
+    /// workloads unless they are given. With `upgrades`, nodes are upgraded one by one.
+    ///
+    /// Each seed uses only a subset of the actions, so that these meet more often (Groce et al., "Swarm Testing").
+    #[must_use]
+    pub fn generate(
+        seed: u32,
+        steps: usize,
+        topology: Option<Topology>,
+        workloads: &[Workload],
+        upgrades: bool,
+    ) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed.into());
+        let topology = topology.unwrap_or(Topology::ALL[random.random_range(0..Topology::ALL.len())]);
+        let subset =
+            Workload::ALL.into_iter().filter(|it| random.random_ratio(2, 3) || *it == Workload::Idle).collect();
+        let workloads = if workloads.is_empty() { subset } else { workloads.to_vec() };
+        let settings = [
+            ("cluster.snapshot-interval", &["10", "50", "5000"][..]),
+            ("node.segment-size", &["1MiB", "4MiB", "32MiB"]),
+            ("node.shards", &["1", "2", "3"]),
+            ("balancing.retain-moved", &["0s", "5s"]),
+        ];
+        let pick = |(key, values): (&str, &[&str])| Some((key.to_owned(), (*values.choose(random)?).to_owned()));
+        let settings = settings.into_iter().filter_map(pick).collect();
+
+        let mut actions = [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat();
+        actions
+            .retain(|it| it.fits(topology, upgrades) && (random.random() || it.is_essential() || *it == Action::Kill));
+        let (mut step, mut open_faults) = (Vec::new(), 0);
+        let mut push = |action, random: &mut StdRng| {
+            let pause_ms = PAUSES.choose_weighted(random, |pause| pause.1).map_or(0, |pause| pause.0);
+            let pause_ms = if Action::FAULTS.contains(&action) { pause_ms } else { pause_ms.min(1200) };
+            let (site, node) = (random.random_range(0..topology.sites().len()), random.random_range(0..60));
+            step.push(Step { action, site, node, choice: random.random_range(0..1_000_000), pause_ms });
+        };
+        for _ in 0..steps {
+            let action = actions[random.random_range(0..actions.len())];
+            push(action, random);
+            open_faults += usize::from(Action::FAULTS.contains(&action));
+            if open_faults == MAX_OPEN_FAULTS || (open_faults > 0 && random.random()) {
+                push(if random.random() { Action::Heal } else { Action::Settle }, random);
+                open_faults = 0;
+            }
+        }
+        Self { seed, topology, workloads, settings, step }
+    }
+
+    /// A new seed that is short enough to type.
+    #[must_use]
+    pub fn random_seed() -> u32 {
+        rand::random_range(0..1_000_000)
+    }
+
+    /// Reads a schedule that [`Schedule::to_toml`] wrote.
+    ///
+    /// # Errors
+    /// The text is not a schedule.
+    pub fn parse(text: &str) -> Result<Self, DrillError> {
+        let schedule: Self = toml::from_str(text).map_err(|error| DrillError::Plan(error.to_string()))?;
+        let misfit =
+            |step: &Step| step.site >= schedule.topology.sites().len() || !step.action.fits(schedule.topology, true);
+        match schedule.step.iter().position(misfit) {
+            Some(index) => Err(DrillError::Plan(format!("step {} does not fit the topology", index + 1))),
+            None => Ok(schedule),
+        }
+    }
+
+    /// The text of a schedule file.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        // TOML can represent all its fields.
+        toml::to_string(self).unwrap_or_default()
+    }
+
+    /// Removes steps while `still_fails` holds, with at most `attempts` calls. It tries large parts first.
+    pub(super) fn shorten<E>(
+        mut self,
+        mut attempts: usize,
+        mut still_fails: impl FnMut(&Self) -> Result<bool, E>,
+    ) -> Result<Self, E> {
+        let (mut size, mut start) = (self.step.len().div_ceil(2), 0);
+        while attempts > 0 && size > 0 {
+            if start >= self.step.len() {
+                (size, start) = (size / 2, 0);
+                continue;
+            }
+            let mut shorter = self.clone();
+            shorter.step.drain(start..self.step.len().min(start + size));
+            attempts -= 1;
+            if still_fails(&shorter)? {
+                self = shorter;
+            } else {
+                start += size;
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_determines_a_schedule_that_survives_its_file() {
+        for seed in 0..50 {
+            let schedule = Schedule::generate(seed, 40, None, &[], false);
+            assert_eq!(schedule, Schedule::generate(seed, 40, None, &[], false));
+            assert_eq!(schedule.step.iter().filter(|step| !step.action.is_repair()).count(), 40);
+            assert_eq!(Schedule::parse(&schedule.to_toml()).unwrap(), schedule);
+        }
+    }
+
+    #[test]
+    fn a_few_seeds_cover_all_actions() {
+        let steps: Vec<Step> = (0..60).flat_map(|seed| Schedule::generate(seed, 100, None, &[], true).step).collect();
+        for action in [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat() {
+            assert!(steps.iter().any(|step| step.action == action), "{action}");
+        }
+    }
+
+    #[test]
+    fn damage_to_the_only_copy_is_refused() {
+        let mut schedule = Schedule::generate(1, 1, Some(Topology::Witness), &[], false);
+        schedule.step[0].action = Action::Wipe;
+        assert!(Schedule::parse(&schedule.to_toml()).unwrap_err().to_string().contains("step 1 does not fit"));
+    }
+
+    #[test]
+    fn shortening_keeps_the_steps_that_cause_the_failure() {
+        let schedule = Schedule::generate(3, 40, None, &[], false);
+        let needed = [schedule.step[5], schedule.step[30]];
+        let fails = |shorter: &Schedule| Ok::<_, ()>(needed.iter().all(|step| shorter.step.contains(step)));
+        assert_eq!(schedule.clone().shorten(0, fails).unwrap(), schedule);
+        assert_eq!(schedule.shorten(100, fails).unwrap().step, needed);
+    }
+}

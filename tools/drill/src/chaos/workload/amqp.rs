@@ -1,0 +1,179 @@
+//! Publishers and consumers over AMQP 0-9-1.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rand::Rng;
+use warren_amqp::{FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue};
+use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _};
+
+use super::flow::{Client, OPTIONS};
+use crate::chaos::ledger::Delivery;
+
+const PREFETCH: u16 = 32;
+/// The longest delay of a scheduled message in milliseconds.
+const MAX_DELAY: u64 = 2000;
+
+/// Where a publisher sends: to the queue or the exchange with the flow's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    Queue,
+    Exchange,
+}
+
+/// What a consumer does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Acknowledge,
+    /// Rejects every message, without recording it.
+    Reject,
+    /// Consumes the flow's dead letters.
+    DeadLetters,
+    /// Reads a stream from its start.
+    Stream,
+}
+
+pub(super) fn dead_letter_queue(flow: &str) -> String {
+    format!("{flow}.dead")
+}
+
+async fn open_publisher(client: &Client) -> Result<Connection, ClientError> {
+    let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
+    connection.call(CHANNEL, &confirm::Select::default()).await?;
+    Ok(connection)
+}
+
+pub(super) async fn publish(mut client: Client, target: Target) -> Result<(), ClientError> {
+    let (mut connection, mut tag) = (open_publisher(&client).await?, 0);
+    loop {
+        publish_batch(&mut client, &mut connection, &mut tag, target).await?;
+    }
+}
+
+/// Publishes the next batch and waits for all answers. `tag` is the last delivery tag of the connection.
+async fn publish_batch(
+    client: &mut Client,
+    connection: &mut Connection,
+    tag: &mut u64,
+    target: Target,
+) -> Result<(), ClientError> {
+    let routing_key = ShortStr::truncated(client.name());
+    let exchange = if target == Target::Exchange { routing_key.clone() } else { ShortStr::default() };
+    let method = basic::Publish { exchange, routing_key, ..Default::default() };
+    let mut unanswered = BTreeMap::new();
+    for message in client.next_batch().await {
+        // Every message has a priority, a group and a delay. Each queue ignores those that it does not use.
+        let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY)).unwrap_or_default());
+        let headers = FieldTable::from([("x-group-id", Value::text(message.key.to_string())), ("x-delay", delay)]);
+        let priority = u8::try_from(message.key).ok();
+        let properties =
+            PropertiesBuilder { delivery_mode: Some(2), priority, headers: Some(headers), ..Default::default() };
+        let frame_max = connection.frame_max();
+        connection.out.publish(CHANNEL, &method, &properties.encode(), &message.body, frame_max);
+        *tag += 1;
+        unanswered.insert(*tag, message.sequence);
+    }
+    while !unanswered.is_empty() {
+        let (last, multiple, is_confirm) = match next_payload(connection).await? {
+            Payload::Method(Method::BasicAck(ack)) => (ack.delivery_tag, ack.multiple, true),
+            Payload::Method(Method::BasicNack(nack)) => (nack.delivery_tag, nack.multiple, false),
+            _ => continue,
+        };
+        unanswered.retain(|tag, sequence| {
+            let is_answered = *tag == last || (multiple && *tag < last);
+            if is_answered && is_confirm {
+                client.ledger().confirm(*sequence);
+            }
+            !is_answered
+        });
+    }
+    Ok(())
+}
+
+async fn next_payload(connection: &mut Connection) -> Result<Payload, ClientError> {
+    loop {
+        if let Some(frame) = connection.next_frame()? {
+            return Ok(frame.payload);
+        }
+        connection.turn(std::future::pending()).await?;
+    }
+}
+
+/// Publishes to a queue, and now and then purges it, or deletes it and declares it again.
+pub(super) async fn recycle(mut client: Client) -> Result<(), ClientError> {
+    let (mut connection, mut tag) = (open_publisher(&client).await?, 0);
+    let queue = ShortStr::truncated(client.name());
+    let declare = queue::Declare { queue: queue.clone(), durable: true, ..Default::default() };
+    loop {
+        connection.call(CHANNEL, &declare).await?;
+        for _ in 0..client.random.random_range(1..40) {
+            publish_batch(&mut client, &mut connection, &mut tag, Target::Queue).await?;
+        }
+        if client.running.is_draining() {
+            continue;
+        }
+        // A request without a reply may take effect at any later time.
+        let earlier = client.ledger().allow_deletion(u64::MAX);
+        if client.random.random() {
+            connection.call(CHANNEL, &queue::Purge { queue: queue.clone(), ..Default::default() }).await?;
+        } else {
+            connection.call(CHANNEL, &queue::Delete { queue: queue.clone(), ..Default::default() }).await?;
+        }
+        let mut ledger = client.ledger();
+        let published = ledger.published();
+        ledger.allow_deletion(earlier.max(published));
+        // Otherwise the consumer has started, and may have been faster.
+        if !client.running.is_draining() {
+            ledger.confirmed().collect::<Vec<_>>().into_iter().for_each(|sequence| ledger.remove(sequence));
+        }
+    }
+}
+
+pub(super) async fn consume(client: Client, mode: Mode) -> Result<(), ClientError> {
+    let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
+    connection.call(CHANNEL, &basic::Qos { prefetch_count: PREFETCH, ..Default::default() }).await?;
+    let queue = if mode == Mode::DeadLetters { dead_letter_queue(client.name()) } else { client.name().to_owned() };
+    let start = (mode == Mode::Stream).then(|| FieldTable::from([("x-stream-offset", Value::from("first"))]));
+    let (queue, arguments) = (ShortStr::truncated(&queue), start.unwrap_or_default());
+    connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;
+    loop {
+        let (deliver, properties, body) = next_delivery(&mut connection).await?;
+        let delivery_tag = deliver.delivery_tag;
+        if mode == Mode::Reject {
+            connection.out.arguments(CHANNEL, &basic::Reject { delivery_tag, requeue: false });
+            continue;
+        }
+        let delivery = match stream_offset(&properties).filter(|_| mode == Mode::Stream) {
+            Some(offset) => Delivery::At(offset),
+            None if deliver.redelivered => Delivery::Redelivered,
+            None => Delivery::First,
+        };
+        client.deliver(&body, delivery);
+        connection.out.ack(CHANNEL, delivery_tag, false);
+    }
+}
+
+fn stream_offset(properties: &Bytes) -> Option<u64> {
+    Properties::parse(properties).ok()?.headers()?.get("x-stream-offset")?.as_i64()?.try_into().ok()
+}
+
+async fn next_delivery(connection: &mut Connection) -> Result<(basic::Deliver, Bytes, Vec<u8>), ClientError> {
+    let deliver = loop {
+        match next_payload(connection).await? {
+            Payload::Method(Method::BasicDeliver(deliver)) => break deliver,
+            Payload::Method(Method::BasicCancel(_)) => return Err(connection.socket().failed("cancelled")),
+            _ => {}
+        }
+    };
+    let Payload::Header(header) = next_payload(connection).await? else {
+        return Err(connection.unexpected("frame after basic.deliver"));
+    };
+    let mut body = Vec::new();
+    while (body.len() as u64) < header.body_size {
+        let Payload::Body(part) = next_payload(connection).await? else {
+            return Err(connection.unexpected("frame in a body"));
+        };
+        body.extend_from_slice(&part);
+    }
+    Ok((deliver, header.properties, body))
+}

@@ -1,0 +1,178 @@
+//! The clients of the chaos drill. Each protocol's file describes flows, and [`Clients`] keeps them connected.
+
+mod amqp;
+mod flow;
+mod kafka;
+mod mqtt;
+mod queues;
+mod stomp_amqp10;
+mod stream;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use warren_amqp_client::Uri;
+
+use self::flow::{Client, Phase, Session};
+pub(super) use self::flow::{Flow, Running};
+pub(super) use self::queues::{SECOND_VHOST, between_sites};
+
+/// The pause before a client connects again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// A set of flows that test one feature or protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Workload {
+    /// Classic and quorum queues in two virtual hosts, and a queue that is purged, deleted and declared again.
+    Queues,
+    /// Queues that keep a backlog of small or large messages until the faults have ended.
+    Idle,
+    /// Messages of up to 256 KiB.
+    Large,
+    /// Priorities, delays, partitions, message groups and dead letters.
+    Features,
+    /// A queue with STOMP clients.
+    Stomp,
+    /// A queue with AMQP 1.0 clients.
+    Amqp10,
+    /// Streams, over AMQP 0-9-1 and the stream protocol.
+    Stream,
+    /// A consumer group, transactions and a compacted topic.
+    Kafka,
+    /// A persistent session and retained messages.
+    Mqtt,
+}
+
+impl Workload {
+    pub(super) const ALL: [Self; 9] = [
+        Self::Queues,
+        Self::Idle,
+        Self::Large,
+        Self::Features,
+        Self::Stomp,
+        Self::Amqp10,
+        Self::Stream,
+        Self::Kafka,
+        Self::Mqtt,
+    ];
+
+    pub(super) fn flows(self) -> Vec<Flow> {
+        match self {
+            Self::Queues => queues::plain(),
+            Self::Idle => queues::idle(),
+            Self::Large => vec![queues::large()],
+            Self::Features => queues::features(),
+            Self::Stomp => vec![stomp_amqp10::stomp()],
+            Self::Amqp10 => vec![stomp_amqp10::amqp10()],
+            Self::Stream => [vec![queues::stream()], stream::flows()].concat(),
+            Self::Kafka => kafka::flows(),
+            Self::Mqtt => mqtt::flows(),
+        }
+    }
+}
+
+/// A node's listener.
+#[derive(Clone, Debug)]
+pub(super) struct Endpoint {
+    pub(super) site: usize,
+    /// The listener's section in the configuration.
+    pub(super) listener: &'static str,
+    pub(super) uri: Uri,
+}
+
+/// The tasks of all clients. Dropping this value disconnects them.
+pub(super) struct Clients {
+    endpoints: Arc<RwLock<Vec<Endpoint>>>,
+    runtime: Handle,
+    tasks: JoinSet<()>,
+    random: SmallRng,
+}
+
+impl Clients {
+    pub(super) fn new(runtime: &Handle, seed: u64) -> Self {
+        let random = SmallRng::seed_from_u64(seed);
+        Self { endpoints: Arc::default(), runtime: runtime.clone(), tasks: JoinSet::new(), random }
+    }
+
+    /// Sets the listeners for new connections.
+    pub(super) fn connect_to(&self, endpoints: Vec<Endpoint>) {
+        *self.endpoints.write() = endpoints;
+    }
+
+    /// Starts the flow's publisher and its consumers.
+    pub(super) fn start(&mut self, running: &Arc<Running>) {
+        let prepare = running.flow.prepare.map(|session| self.persist(running, session, 0, 0));
+        let publish = self.persist(running, running.flow.publisher, 0, 0);
+        let readers: Vec<_> = running
+            .flow
+            .readers
+            .iter()
+            .map(|it| (it.starts, self.persist(running, it.session, it.site, it.copy)))
+            .collect();
+        let running = Arc::clone(running);
+        let flow = async move {
+            if let Some(prepare) = prepare {
+                prepare.await;
+            }
+            let mut consumers = JoinSet::new();
+            for (starts, consume) in readers {
+                let running = Arc::clone(&running);
+                consumers.spawn(async move {
+                    if starts == Phase::Drain {
+                        running.draining().await;
+                    }
+                    consume.await;
+                });
+            }
+            tokio::join!(publish, consumers.join_all());
+        };
+        self.tasks.spawn_on(flow, &self.runtime);
+    }
+
+    /// Starts only the flow's consumers.
+    pub(super) fn read(&mut self, running: &Arc<Running>) {
+        for reader in &running.flow.readers {
+            let consume = self.persist(running, reader.session, reader.site, reader.copy);
+            self.tasks.spawn_on(consume, &self.runtime);
+        }
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.tasks.abort_all();
+    }
+
+    /// Runs a session on random nodes of a site until it succeeds.
+    fn persist(
+        &mut self,
+        running: &Arc<Running>,
+        session: Session,
+        site: usize,
+        copy: usize,
+    ) -> impl Future<Output = ()> + use<> {
+        let (running, endpoints) = (Arc::clone(running), Arc::clone(&self.endpoints));
+        let mut random = SmallRng::from_rng(&mut self.random);
+        async move {
+            let flow = &running.flow;
+            let is_usable = |endpoint: &&Endpoint| endpoint.site == site && endpoint.listener == flow.listener;
+            loop {
+                let usable: Vec<Uri> = endpoints.read().iter().filter(is_usable).map(|it| it.uri.clone()).collect();
+                if let Some(uri) = usable.choose(&mut random) {
+                    let uri = Uri { vhost: flow.vhost.to_owned(), ..uri.clone() };
+                    match session(Client::new(Arc::clone(&running), uri, copy, random.random())).await {
+                        Ok(()) => return,
+                        Err(error) => *running.last_error.lock() = Some(error.to_string()),
+                    }
+                }
+                tokio::time::sleep(RECONNECT_DELAY).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Creates temporary nodes, with their networks, disks and clocks.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use warren_http_client::model::PoliciesView;
+use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, process};
+
+use super::network::{self, Network};
+use super::{Disk, Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, jumps};
+use crate::{Drill, DrillError, FaultError};
+
+/// The description of a temporary cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Setup {
+    pub(crate) nodes: usize,
+    /// Configuration options, as `section.key` and value.
+    pub(crate) settings: Vec<(String, String)>,
+    pub(crate) policy: Option<PathBuf>,
+    /// Whether the last of the first nodes only votes.
+    pub(crate) witness: bool,
+    /// The number of network namespaces to create. Without any, the nodes use loopback.
+    pub(crate) namespaces: usize,
+    pub(crate) disk: Option<Disk>,
+    /// Whether nodes have their own wall clocks.
+    pub(crate) clocks: bool,
+    pub(crate) all_protocols: bool,
+    pub(crate) program: PathBuf,
+    /// How long a drain, a rebalance or a change of the number of nodes may take.
+    pub(crate) timeout: Duration,
+    pub(crate) interrupts: Interrupts,
+}
+
+impl Setup {
+    pub(super) fn of(drill: &Drill) -> Result<Self, ClusterError> {
+        let plan = &drill.plan;
+        Ok(Self {
+            nodes: plan.nodes,
+            settings: plan.settings.clone().into_iter().collect(),
+            policy: None,
+            witness: false,
+            namespaces: if plan.network { plan.nodes } else { 0 },
+            disk: plan.disk.map(|size| Disk::Memory(size.get())),
+            clocks: jumps(plan),
+            all_protocols: false,
+            program: process::program()?,
+            timeout: drill.timeout,
+            interrupts: drill.interrupts.clone(),
+        })
+    }
+
+    /// Removes the namespaces, disk images and clocks that this machine cannot provide, and reports each to `warn`.
+    pub(crate) fn fit_to_machine(&mut self, warn: fn(&str)) {
+        if let Err(error) = Network::probe(false, false) {
+            self.namespaces = 0;
+            warn(&format!("partitions are skipped: {error}"));
+        }
+        if let Err(error) = Disk::probe() {
+            self.disk = None;
+            warn(&format!("power loss and full or failed disks are skipped: {error}"));
+        }
+        if let Err(error) = clock::library() {
+            self.clocks = false;
+            warn(&format!("clock jumps are skipped: {error}"));
+        }
+    }
+}
+
+impl Local {
+    /// Starts temporary nodes with this policy file. With `witness`, the last only votes. `warn`
+    /// receives messages about the cleanup.
+    ///
+    /// # Errors
+    /// The nodes or their environment cannot be set up, or the user interrupts.
+    pub fn create(drill: &Drill, policy: Option<&Path>, witness: bool, warn: fn(&str)) -> Result<Self, DrillError> {
+        let setup = Setup::of(drill).map_err(FaultError::from)?;
+        Self::set_up(Setup { policy: policy.map(Path::to_owned), witness, ..setup }, warn)
+    }
+
+    /// Starts temporary nodes, and waits until they are ready.
+    pub(crate) fn set_up(mut setup: Setup, warn: fn(&str)) -> Result<Self, DrillError> {
+        let directory = std::env::temp_dir().join(format!("warren-drill-{:08x}", rand::random::<u32>()));
+        let network = (setup.namespaces > 0).then(|| Network::create(setup.namespaces)).transpose()?;
+        if network.is_some() {
+            // Clients connect over the bridge, not over loopback.
+            setup.settings.push(("users.loopback-only".to_owned(), "[]".to_owned()));
+        }
+        let mut local = Self::new(setup, Layout { directory: directory.clone(), nodes: Vec::new() }, warn);
+        (local.network, local.temporary) = (network, Some(directory));
+        local.add_nodes(local.setup.nodes)?;
+        local.wait_until("is ready", |node| local.view(&node.name).map(drop))?;
+        if local.setup.policy.is_some() {
+            local.wait_until("has applied the policies", |node| {
+                let view: PoliciesView = Self::client(node).get("/api/policies", &[])?;
+                if view.policies.is_empty() { Err(FaultError::NoPolicies) } else { Ok(()) }
+            })?;
+        }
+        Ok(local)
+    }
+
+    pub(crate) const fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    /// Creates and starts nodes until there are `count`, and returns their names.
+    pub(crate) fn add_nodes(&mut self, count: usize) -> Result<Vec<String>, FaultError> {
+        let (setup, old) = (&self.setup, self.layout.nodes.len());
+        let options = Options {
+            nodes: Some(count),
+            amqp_port: Some(0),
+            http_port: Some(0),
+            policy: setup.policy.as_deref(),
+            settings: &setup.settings,
+            witness: setup.witness && old == 0,
+        };
+        self.layout = Layout::open_or_create(&self.layout.directory, &options)?;
+        if setup.all_protocols {
+            self.layout.enable_all_protocols(false)?;
+        }
+        if let Some(network) = &self.network {
+            for (node, address) in self.layout.nodes.iter().zip(network.addresses()).skip(old) {
+                network::listen(&node.config_file(), *address, network.addresses())?;
+            }
+            self.layout = Layout::open(&self.layout.directory)?;
+        }
+        if let Some(disk) = setup.disk {
+            for node in self.layout.nodes.iter().skip(old) {
+                disk.mount(&node.config.node.data)?;
+                self.disks.push(node.config.node.data.clone());
+            }
+        }
+        let names: Vec<String> = self.layout.nodes.iter().skip(old).map(|node| node.name.clone()).collect();
+        names.iter().try_for_each(|name| self.start(name))?;
+        Ok(names)
+    }
+
+    /// Waits until `check` succeeds for every node; `state` describes this in errors.
+    fn wait_until(
+        &self,
+        state: &'static str,
+        check: impl Fn(&Node) -> Result<(), FaultError>,
+    ) -> Result<(), DrillError> {
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        for node in &self.layout.nodes {
+            while let Err(error) = check(node) {
+                if self.setup.interrupts.count() > 0 {
+                    return Err(DrillError::Interrupted);
+                }
+                if Instant::now() > deadline {
+                    let (node, cause) = (node.name.clone(), Box::new(error));
+                    return Err(FaultError::StartTimeout { state, node, cause }.into());
+                }
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+}
