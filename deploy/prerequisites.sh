@@ -73,6 +73,8 @@ mqtt)
 drills)
     need ip iproute2
     need iptables iptables
+    need mkfs.ext4 e2fsprogs
+    need xfs_io xfsprogs
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
     ;;
 delivery)

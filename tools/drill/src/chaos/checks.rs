@@ -1,4 +1,4 @@
-//! What must hold after every step, after every repair, and at the end of a run.
+//! The checks after every step, after every repair, and at the end of a run.
 
 use std::sync::Arc;
 
@@ -17,6 +17,11 @@ use crate::{Cluster, DrillError, Fault, Local};
 
 /// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
 const RESOURCES: [(&str, u64); 3] = [("open files", 64), ("MiB of memory", 192), ("MiB on disk", 96)];
+
+/// Parts of log lines that always indicate a bug.
+const BUGS: [&str; 2] = ["panicked", "a node task failed"];
+/// Parts of log lines that indicate a bug unless a disk was faulty.
+const DISK_ERRORS: [&str; 4] = ["restarting the node", "data directory is outdated", "is corrupt", "are damaged"];
 
 /// The highest use of each of the [`RESOURCES`] by any node.
 pub(super) type Usage = [u64; 3];
@@ -137,9 +142,11 @@ impl Site {
     }
 
     fn check_logs(&self) -> Result<(), DrillError> {
+        let disk_errors = if self.had_faulty_disk { &[][..] } else { &DISK_ERRORS };
+        let is_failure = |line: &&str| BUGS.iter().chain(disk_errors).any(|part| line.contains(part));
         for node in self.nodes() {
             let log = std::fs::read(node.log_file()).unwrap_or_default();
-            if let Some(line) = String::from_utf8_lossy(&log).lines().find(|line| line.contains("panicked")) {
+            if let Some(line) = String::from_utf8_lossy(&log).lines().find(is_failure) {
                 return Err(DrillError::Violation(format!("{}: {line}", node.name)));
             }
         }

@@ -69,11 +69,11 @@ impl Site {
                 self.inject(&Fault::Jump(node.clone(), seconds), Fault::Jump(node, 0))?;
             }
             Action::FillDisk if has_disks && is_disk_intact => {
-                self.faulty_disks.insert(node.clone());
+                self.expect_disk_errors(&node);
                 self.inject(&Fault::Fill(node.clone()), Fault::Free(node))?;
             }
             Action::FailDisk if has_disks && is_disk_intact => {
-                self.faulty_disks.insert(node.clone());
+                self.expect_disk_errors(&node);
                 self.inject(&Fault::FailDisk(node.clone()), Fault::CyclePower(node))?;
             }
             _ => return Ok(false),
@@ -99,7 +99,7 @@ impl Run<'_> {
         let crashed = if step.choice % 2 == 0 { site.names() } else { vec![node.clone()] };
         crashed.iter().try_for_each(|node| site.kill(node))?;
         site.local.inject(&damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed)))?;
-        site.faulty_disks.insert(node.clone());
+        site.expect_disk_errors(&node);
         (site.damaged, site.was_damaged) = (Some(node), true);
         site.heal()?;
         Ok(true)

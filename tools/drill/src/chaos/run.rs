@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use warren_http_client::model::SitesView;
 
 use super::Chaos;
 use super::ledger::Ledger;
@@ -237,13 +238,11 @@ impl<'a> Run<'a> {
         }
         if topology == Topology::Sites {
             // A link receives only what is published after it has bound its buffer.
-            let is_of_link = |binding: &Value| {
-                binding["source"] == "shared-exchange"
-                    && binding["destination"].as_str().is_some_and(|it| it.starts_with("federation:"))
-            };
             chaos.eventually("the link", || {
-                let bindings: Vec<Value> = self.sites[0].client(0).get("/api/bindings", &[]).unwrap_or_default();
-                Ok(bindings.iter().any(is_of_link).then_some(()).ok_or_else(|| "it has no binding".to_owned()))
+                let view: Result<SitesView, _> = self.sites[1].client(0).get("/api/sites", &[]);
+                let mut links = view.into_iter().flat_map(|view| view.sites).flat_map(|site| site.inbound);
+                let is_running = links.any(|link| link.name == "shared-exchange" && link.state == "running");
+                Ok(is_running.then_some(()).ok_or_else(|| "it is not running".to_owned()))
             })?;
         }
         Ok(())

@@ -28,6 +28,7 @@ pub(super) struct Site {
     commands: Vec<Child>,
     /// The nodes whose disks are damaged, full or failed. They may exit, and report incidents.
     pub(super) faulty_disks: BTreeSet<String>,
+    pub(super) had_faulty_disk: bool,
     /// The node whose files were damaged since the last check.
     pub(super) damaged: Option<String>,
     /// Incidents are expected from the first damage on, because damage can go unnoticed for long.
@@ -54,6 +55,7 @@ impl Site {
             repairs: Vec::new(),
             commands: Vec::new(),
             faulty_disks: BTreeSet::new(),
+            had_faulty_disk: false,
             damaged: None,
             was_damaged: false,
             drained: BTreeSet::new(),
@@ -115,6 +117,11 @@ impl Site {
                 .collect::<Vec<_>>()
         };
         self.nodes().iter().filter(|node| !node.config.node.votes_only).flat_map(of_node).collect()
+    }
+
+    pub(super) fn expect_disk_errors(&mut self, node: &str) {
+        self.faulty_disks.insert(node.to_owned());
+        self.had_faulty_disk = true;
     }
 
     /// Whether this repair is outstanding.

@@ -70,6 +70,8 @@ pub(super) fn cycle_power(directory: &Path) -> Result<(), FaultError> {
     // This fails if the file system is shut down already.
     let _ = fail(directory);
     run("umount", &[&directory.to_string_lossy()])?;
+    // Other mount namespaces keep the failed file system alive until its mount point is deleted.
+    fs::remove_dir(directory).and_then(|()| fs::create_dir(directory)).map_err(FaultError::file(directory))?;
     mount_image(directory)
 }
 

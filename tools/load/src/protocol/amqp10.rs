@@ -92,7 +92,8 @@ impl Receiver for Consuming {
         let sections = Sections::parse(&delivery.message).unwrap_or_default();
         let stamp =
             if let Some(Value::Binary(body)) = sections.body_values().next() { Stamp::read(body) } else { None };
-        let redelivered = sections.header.field(header::DELIVERY_COUNT).as_i64() > Some(0);
+        let redelivered = sections.header.field(header::DELIVERY_COUNT).as_i64() > Some(0)
+            || matches!(sections.header.field(header::FIRST_ACQUIRER), Value::Bool(false));
         Ok(Some(Received::Message { stamp, redelivered }))
     }
 

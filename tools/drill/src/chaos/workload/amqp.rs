@@ -21,7 +21,7 @@ pub(super) enum Target {
     Exchange,
 }
 
-/// What a consumer does.
+/// A consumer's behaviour.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Acknowledge,

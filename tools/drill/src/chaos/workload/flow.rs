@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use warren_amqp_client::{ClientError, ConnectOptions, Socket, Uri};
 
+use super::Endpoints;
 use crate::chaos::ledger::{Delivery, Guarantees, Ledger, Message};
 
 /// The timeout for connecting and for replies to requests. Confirms and deliveries have none, so that a stall shows.
@@ -138,18 +139,23 @@ impl Running {
     }
 }
 
-/// What one connection of a flow works with.
+/// The context of one connection of a flow.
 pub(in crate::chaos) struct Client {
     pub(super) running: Arc<Running>,
     /// The flow's listener on a random node, with the login and the virtual host.
     pub(super) uri: Uri,
     pub(super) random: SmallRng,
-    copy: usize,
+    pub(super) endpoints: Endpoints,
+    pub(super) site: usize,
+    pub(super) copy: usize,
 }
 
 impl Client {
-    pub(super) fn new(running: Arc<Running>, uri: Uri, copy: usize, seed: u64) -> Self {
-        Self { running, uri, random: SmallRng::seed_from_u64(seed), copy }
+    /// Selects another random node for the next connection.
+    pub(super) fn choose_node(&mut self) {
+        if let Some(uri) = self.endpoints.choose(&self.running.flow, self.site, &mut self.random) {
+            self.uri = uri;
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -188,9 +194,5 @@ impl Client {
     /// Records a delivery. Call it before the acknowledgement is sent.
     pub(super) fn deliver(&self, body: &[u8], delivery: Delivery) {
         self.ledger().deliver(self.copy, body, delivery);
-    }
-
-    pub(super) const fn copy(&self) -> usize {
-        self.copy
     }
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::seq::IteratorRandom;
+use rand::SeedableRng;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -88,9 +88,22 @@ pub(super) struct Endpoint {
     pub(super) uri: Uri,
 }
 
+/// The listeners of all nodes that currently exist.
+#[derive(Clone, Default)]
+struct Endpoints(Arc<RwLock<Vec<Endpoint>>>);
+
+impl Endpoints {
+    /// The flow's listener on a random node of a site.
+    fn choose(&self, flow: &Flow, site: usize, random: &mut SmallRng) -> Option<Uri> {
+        let all = self.0.read();
+        let endpoint = all.iter().filter(|it| it.site == site && it.listener == flow.listener).choose(random)?;
+        Some(Uri { vhost: flow.vhost.to_owned(), ..endpoint.uri.clone() })
+    }
+}
+
 /// The tasks of all clients. Dropping this value disconnects them.
 pub(super) struct Clients {
-    endpoints: Arc<RwLock<Vec<Endpoint>>>,
+    endpoints: Endpoints,
     runtime: Handle,
     tasks: JoinSet<()>,
     random: SmallRng,
@@ -99,12 +112,12 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn new(runtime: &Handle, seed: u64) -> Self {
         let random = SmallRng::seed_from_u64(seed);
-        Self { endpoints: Arc::default(), runtime: runtime.clone(), tasks: JoinSet::new(), random }
+        Self { endpoints: Endpoints::default(), runtime: runtime.clone(), tasks: JoinSet::new(), random }
     }
 
     /// Sets the listeners for new connections.
     pub(super) fn connect_to(&self, endpoints: Vec<Endpoint>) {
-        *self.endpoints.write() = endpoints;
+        *self.endpoints.0.write() = endpoints;
     }
 
     /// Starts the flow's publisher and its consumers.
@@ -157,16 +170,13 @@ impl Clients {
         site: usize,
         copy: usize,
     ) -> impl Future<Output = ()> + use<> {
-        let (running, endpoints) = (Arc::clone(running), Arc::clone(&self.endpoints));
+        let (running, endpoints) = (Arc::clone(running), self.endpoints.clone());
         let mut random = SmallRng::from_rng(&mut self.random);
         async move {
-            let flow = &running.flow;
-            let is_usable = |endpoint: &&Endpoint| endpoint.site == site && endpoint.listener == flow.listener;
             loop {
-                let usable: Vec<Uri> = endpoints.read().iter().filter(is_usable).map(|it| it.uri.clone()).collect();
-                if let Some(uri) = usable.choose(&mut random) {
-                    let uri = Uri { vhost: flow.vhost.to_owned(), ..uri.clone() };
-                    match session(Client::new(Arc::clone(&running), uri, copy, random.random())).await {
+                if let Some(uri) = endpoints.choose(&running.flow, site, &mut random) {
+                    let (random, endpoints) = (SmallRng::from_rng(&mut random), endpoints.clone());
+                    match session(Client { running: Arc::clone(&running), uri, random, endpoints, site, copy }).await {
                         Ok(()) => return,
                         Err(error) => *running.last_error.lock() = Some(error.to_string()),
                     }

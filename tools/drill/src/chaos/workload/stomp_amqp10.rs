@@ -82,7 +82,7 @@ async fn consume(client: Client, protocol: Protocol) -> Result<(), ClientError> 
                 return Err(receiver.connection().socket().failed("cancelled"));
             };
             let delivery = if redelivered { Delivery::Redelivered } else { Delivery::First };
-            client.ledger().deliver_stamp(client.copy(), stamp, delivery);
+            client.ledger().deliver_stamp(client.copy, stamp, delivery);
         }
         receiver.acknowledge();
         socket::turn(receiver.connection(), pending()).await?;

@@ -66,7 +66,7 @@ async fn publish(mut client: Client) -> Result<(), ClientError> {
 /// A consumer that continues after its stored offset.
 async fn consume(client: Client) -> Result<(), ClientError> {
     let mut connection = Connection::open(&client).await?;
-    let (reference, stream) = (string(&format!("copy-{}", client.copy())), string(client.name()));
+    let (reference, stream) = (string(&format!("copy-{}", client.copy)), string(client.name()));
     let stored = connection.call(Key::QueryOffset, &[&reference, &stream]).await?;
     let start = stored.and_then(|mut reply| reply.try_get_u64().ok()).map_or(0, |offset| offset + 1);
     let (absolute_offset, credit) = (4u16.to_be_bytes(), 1u16.to_be_bytes());

@@ -1,15 +1,13 @@
 //! A minimal Kafka client. It retries requests on other nodes, so producer IDs and offsets outlive a connection.
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use rand::seq::IteratorRandom;
 use warren_amqp_client::{ClientError, Socket, Turn, Uri};
 use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{
-    create_topics, end_txn, fetch, find_coordinator, heartbeat, init_producer_id, join_group, metadata, offset_commit,
+    create_topics, end_txn, fetch, find_coordinator, heartbeat, init_producer_id, join_group, offset_commit,
     offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
 };
 use warren_kafka::{Api, ErrorCode};
@@ -17,7 +15,7 @@ use warren_kafka::{Api, ErrorCode};
 use crate::chaos::workload::flow::{Client, OPTIONS};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The time without a successful request after which a client gives up. Its successor starts with a current address.
+/// The time without a successful request after which a client gives up.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 const RETRIABLE: [ErrorCode; 9] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -64,7 +62,6 @@ macro_rules! requests {
 requests! {
     sasl_handshake 1: |it| [it.error_code];
     sasl_authenticate 2: |it| [it.error_code];
-    metadata 13: |it| [it.error_code];
     find_coordinator 3: |it| [it.error_code];
     create_topics 7: |it| it.topics.iter().map(|it| it.error_code).filter(|it| *it != ErrorCode::TOPIC_ALREADY_EXISTS);
     init_producer_id 5: |it| [it.error_code];
@@ -91,8 +88,6 @@ fn is_retriable(error: &ClientError) -> bool {
 /// A client's connections to the cluster.
 pub(super) struct Kafka {
     pub(super) client: Client,
-    /// The addresses of all nodes that metadata has listed.
-    brokers: BTreeSet<String>,
     /// By [`Target`].
     connections: [Option<Connection>; 2],
     failing_since: Option<Instant>,
@@ -100,7 +95,7 @@ pub(super) struct Kafka {
 
 impl Kafka {
     pub(super) async fn connect(client: Client) -> Result<Self, ClientError> {
-        let mut kafka = Self { brokers: BTreeSet::new(), client, connections: [None, None], failing_since: None };
+        let mut kafka = Self { client, connections: [None, None], failing_since: None };
         kafka.connections[Target::Any as usize] = Some(kafka.open(Target::Any).await?);
         Ok(kafka)
     }
@@ -142,17 +137,14 @@ impl Kafka {
     }
 
     async fn open(&mut self, target: Target) -> Result<Connection, ClientError> {
+        self.client.choose_node();
         let uri = &self.client.uri;
-        let address = self.brokers.iter().choose(&mut self.client.random).unwrap_or(&uri.authority);
-        let mut connection = Connection::open(uri, address.clone()).await?;
+        let mut connection = Connection::open(uri, uri.authority.clone()).await?;
         if target == Target::Coordinator {
             let request = find_coordinator::Request { key: self.client.name().to_owned(), ..Default::default() };
             let found = connection.call(&request).await?;
             return Connection::open(uri, format!("{}:{}", found.host, found.port)).await;
         }
-        let metadata = connection.call(&metadata::Request { topics: Some(Vec::new()), ..Default::default() }).await?;
-        // Known addresses are kept, because metadata omits nodes that are down.
-        self.brokers.extend(metadata.brokers.iter().map(|broker| format!("{}:{}", broker.host, broker.port)));
         Ok(connection)
     }
 }
