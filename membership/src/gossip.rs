@@ -36,6 +36,7 @@ const USAGE: &str = "usage";
 const LINKS: &str = "links";
 const VOUCHED: &str = "vouched";
 const REMEMBERED: &str = "remembered";
+const SIZE: &str = "size";
 const FIGURES: &str = "figures";
 const WEIGHTS: &str = "weights";
 
@@ -282,6 +283,21 @@ impl Gossip {
     /// Tells the others what the nodes that are gone had vouched for.
     pub(crate) async fn set_remembered(&self, watermarks: &Watermarks) {
         self.set(REMEMBERED, to_json(watermarks)).await;
+    }
+
+    /// Announces the number of nodes in this node's current catalog.
+    pub(crate) async fn set_size(&self, nodes: usize) {
+        self.set(SIZE, to_json(&nodes)).await;
+    }
+
+    /// The highest number of nodes that a live process of the cluster has announced.
+    pub(crate) async fn size(&self, cluster: Option<ClusterId>) -> Option<usize> {
+        let roster = self.roster.borrow().clone();
+        let announced = |state: &NodeState| {
+            let record = from_json::<Record>(state.get(RECORD)?)?;
+            from_json(state.get(SIZE)?).filter(|_| record.cluster() == cluster && roster.contains_key(&record.process()))
+        };
+        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(announced).max()).await
     }
 
     /// The cluster version that all of these processes can read; 0 if one of them is not heard.

@@ -45,7 +45,7 @@ pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Watermarks) 
     if core.config.seeds.iter().any(|seed| *seed != own) {
         let mut roster = gossip.roster();
         // Any of them may know more than this one. A node that is not there by then is down.
-        let all = core.config.expected_size.max(gossip.watermarks(core.peers.cluster()).await.iter().len());
+        let all = cluster_size(core, gossip).await;
         let _ = timeout(core.config.timing.gossip * ROUNDS, roster.wait_for(|roster| roster.len() >= all)).await;
     }
     let (last, told) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
@@ -57,6 +57,15 @@ pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Watermarks) 
         }
         Ok(()) => begin_anew(core, gossip, "the other nodes have seen a later start of this node").await,
         Err(error) => begin_anew(core, gossip, &error.to_string()).await,
+    }
+}
+
+/// The number of nodes in the cluster. Without a node that has a current catalog, it is an upper bound: the
+/// configuration and old disks still count decommissioned nodes.
+async fn cluster_size(core: &Core, gossip: &Gossip) -> usize {
+    match gossip.size(core.peers.cluster()).await {
+        Some(nodes) => nodes,
+        None => core.config.expected_size.max(gossip.watermarks(core.peers.cluster()).await.iter().len()),
     }
 }
 
@@ -107,7 +116,7 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
             )));
         }
         let others = gossip.others_of(core.peers.cluster(), core.node()).len();
-        let all = core.config.expected_size.max(gossip.watermarks(core.peers.cluster()).await.iter().len());
+        let all = cluster_size(core, gossip).await;
         if !copied && others * 2 > all {
             break;
         }
@@ -139,6 +148,10 @@ pub(crate) async fn tell(core: Arc<Core>) {
         if let Some(gossip) = core.gossip() {
             if noted.0.elapsed() >= REMEMBER {
                 noted = (Instant::now(), remember(&core, gossip, &noted.1).await);
+                if core.catalog.is_current() {
+                    let nodes = core.catalog.state().nodes().len();
+                    gossip.set_size(nodes).await;
+                }
             }
             let vouched = core.database.vouched();
             if vouched > told {

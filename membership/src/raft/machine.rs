@@ -69,6 +69,11 @@ impl Catalog {
         self.observer.set(observer)
     }
 
+    /// Whether this process's registration is applied.
+    pub(crate) fn is_current(&self) -> bool {
+        *self.is_current.borrow()
+    }
+
     /// Waits until this process's registration is applied and the observer has seen it.
     pub(crate) async fn until_current(&self) {
         // The sender is a field of `self`, so the wait cannot fail.
