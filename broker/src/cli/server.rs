@@ -102,6 +102,9 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
             Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
                 tokio::time::sleep(BREATH).await;
+                if restart::is_stop_requested() {
+                    return Ok(());
+                }
                 Err(CliError::Node(format!("{error}; cannot restart: {}", restart::in_place())))
             }
             ended => ended.map_err(|error| CliError::Node(error.to_string())),
@@ -117,6 +120,7 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
 /// Completes when the process is asked to stop.
 fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     use tokio::signal::unix::{SignalKind, signal};
+    restart::watch_signals()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     // It has the policy file read again. A node without one must not end by it.

@@ -3,11 +3,42 @@
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+static IS_STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// Makes SIGTERM and SIGINT take precedence over a restart. The new program would not know of them.
+///
+/// # Errors
+/// A signal handler cannot be installed.
+pub fn watch_signals() -> io::Result<()> {
+    for signal in [SIGTERM, SIGINT] {
+        flag::register(signal, Arc::clone(&IS_STOP_REQUESTED))?;
+        flag::register_conditional_default(signal, Arc::clone(&IS_RESTARTING))?;
+    }
+    Ok(())
+}
+
+/// Whether the process has received SIGTERM or SIGINT since [`watch_signals`].
+#[must_use]
+pub fn is_stop_requested() -> bool {
+    IS_STOP_REQUESTED.load(Ordering::SeqCst)
+}
 
 /// Replaces this run of the program by a new one with the same process id and arguments, as if it
-/// had been killed and started again. Returns only if that fails, with the reason.
+/// had been killed and started again. Returns only if that fails or a stop was requested, with the reason.
 #[must_use]
 pub fn in_place() -> io::Error {
+    // From here on, a signal terminates the process, so none can slip between the check and the `exec`.
+    IS_RESTARTING.store(true, Ordering::SeqCst);
+    if is_stop_requested() {
+        return io::Error::other("the node was asked to stop");
+    }
     let mut arguments = std::env::args_os();
     match std::env::current_exe() {
         // The name selects the command, as with `rabbitmq-server`.
