@@ -104,6 +104,8 @@ class Standby(unittest.TestCase):
         has(paris, orders=17, large=20, gone=20, again=20, urgent=21, events=20)
         self.turns_away(paris)
         self.assertIn("do this at the active site", command(paris, "queues", "purge", "orders").stderr)
+        (file := paris.data / "own.toml").write_text('[[policy]]\nname = "own"\npattern = "^none$"\nmode = "mirror"')
+        self.assertIn("do this at the active site", command(paris, "policy", "apply", str(file)).stderr)
         self.assertNotIn("standby", json.dumps(paris.nodes[0].get("/api/definitions")), "it has a password")
 
         channel.basic_ack(tags[7])
@@ -298,6 +300,7 @@ class Standby(unittest.TestCase):
         channel.basic_publish("later", "", b"1", pika.BasicProperties(headers={"x-delay": 8000}))
         eventually("half of the delay", lambda: time.monotonic() > sent + 4)
         follow(paris, berlin, "--own-policies")
+        paris.nodes[0].warren("policy", "apply", str(file))
         has(paris, due=0, moved=0, later=1)
         self.assertEqual([row["name"] for row in paris.nodes[0].get("/api/policies/%2F")], ["ours"])
         self.assertEqual([site.nodes[0].queue("due")["consumers"] for site in (berlin, paris)], [1, 0])

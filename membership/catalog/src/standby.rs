@@ -38,5 +38,16 @@ pub fn is_passive(catalog: &State) -> bool {
     !catalog.parameters().get(&key()).is_none_or(is_active)
 }
 
+/// Whether this site keeps its own policies while it is a standby.
+#[must_use]
+pub fn has_own_policies(catalog: &State) -> bool {
+    #[derive(Deserialize)]
+    struct Site {
+        own_policies: bool,
+    }
+    let keeps_them = |value| matches!(serde_json::from_str(value), Ok(Site { own_policies: true }));
+    catalog.parameters().get(&key()).is_some_and(keeps_them)
+}
+
 /// The message with which such a site rejects clients.
 pub const TURNED_AWAY: &str = "this site is a standby; connect to the active site";
