@@ -295,7 +295,8 @@ impl Gossip {
         let roster = self.roster.borrow().clone();
         let announced = |state: &NodeState| {
             let record = from_json::<Record>(state.get(RECORD)?)?;
-            from_json(state.get(SIZE)?).filter(|_| record.cluster() == cluster && roster.contains_key(&record.process()))
+            from_json(state.get(SIZE)?)
+                .filter(|_| record.cluster() == cluster && roster.contains_key(&record.process()))
         };
         self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(announced).max()).await
     }

@@ -1,6 +1,7 @@
 //! The checks after every step, after every repair, and at the end of a run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -8,16 +9,18 @@ use warren_http_client::encode;
 use warren_http_client::model::{BalanceView, IncidentsView};
 use warren_local_cluster::{Node, process};
 
-use super::Chaos;
 use super::run::{Run, definitions};
 use super::site::{Site, supports};
 use super::workload::{Clients, Running};
+use super::{Chaos, Topology};
 use crate::local::{files, memory};
 use crate::{Cluster, DrillError, Fault, Local};
 
 /// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
 const RESOURCES: [(&str, u64); 3] = [("open files", 64), ("MiB of memory", 192), ("MiB on disk", 96)];
 
+/// After a takeover, Kafka transactions that were open block their readers for this long.
+const ORPHAN_TIMEOUT: Duration = Duration::from_mins(2);
 /// Parts of log lines that always indicate a bug.
 const BUGS: [&str; 2] = ["panicked", "a node task failed"];
 /// Parts of log lines that indicate a bug unless a disk was faulty.
@@ -222,7 +225,9 @@ impl Run<'_> {
         for running in &self.flows {
             running.drain_from.send_replace(Some(running.ledger.lock().published()));
         }
-        self.await_flows("all confirmed messages", |running| {
+        let orphans = if self.schedule.topology == Topology::Standby { ORPHAN_TIMEOUT } else { Duration::ZERO };
+        let chaos = Chaos { timeout: self.chaos.timeout + orphans, ..self.chaos.clone() };
+        chaos.await_flows("all confirmed messages", &self.flows, |running| {
             let stalled = || (!running.has_recovered()).then(|| "the publisher gets no confirms".to_owned());
             stalled().or_else(|| running.ledger.lock().missing())
         })?;

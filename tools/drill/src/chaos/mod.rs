@@ -29,7 +29,7 @@ pub use self::workload::Workload;
 use crate::{DrillError, FaultError};
 
 /// How schedules are executed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Chaos {
     /// The build under test.
     pub program: PathBuf,

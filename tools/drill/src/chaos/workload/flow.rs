@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rand::rngs::SmallRng;
 use rand::Rng;
+use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use warren_amqp_client::{ClientError, ConnectOptions, Socket, Uri};
