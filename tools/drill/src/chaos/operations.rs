@@ -10,7 +10,7 @@ use super::ledger::Ledger;
 use super::run::Run;
 use super::schedule::{Action, Step};
 use super::topology::{MAIN_POLICY, Topology};
-use crate::{DrillError, FaultError};
+use crate::{Cluster, DrillError, FaultError};
 
 /// The limit for joins.
 pub(super) const MAX_NODES: usize = 6;
@@ -62,7 +62,7 @@ impl Run<'_> {
                 site.operate(step.node, &["policy", "primary", MAIN_POLICY, primary])?;
             }
             Action::Rebalance => site.operate(step.node, &["queues", "rebalance", "--timeout", "5s"])?,
-            Action::Drain if site.drained.is_empty() && !site.is_leaving(&node) => {
+            Action::Drain if site.drained.is_empty() && !site.is_leaving(&node) && !site.local.is_witness(&node) => {
                 site.operate(step.choice as usize, &["node", "drain", &node, "--timeout", "5s"])?;
                 site.drained.insert(node);
             }

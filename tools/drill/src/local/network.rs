@@ -3,6 +3,7 @@
 //! direction between two nodes, one of them sends its packets for the other to a hardware address
 //! that no device has.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub(super) struct Network {
     /// The first three bytes of all addresses.
     subnet: [u8; 3],
     addresses: Vec<IpAddr>,
-    cut: Vec<(usize, usize)>,
+    cut: BTreeSet<(usize, usize)>,
     /// Nodes whose packets are dropped or delayed, and the thread that delays them.
     impaired: Vec<(usize, Option<Delay>)>,
 }
@@ -71,7 +72,7 @@ impl Network {
             name: format!("wd{number:04x}"),
             subnet,
             addresses: addresses.collect(),
-            cut: Vec::new(),
+            cut: BTreeSet::new(),
             impaired: Vec::new(),
         }
     }
@@ -155,7 +156,7 @@ impl Network {
                 "permanent",
             ],
         )?;
-        self.cut.push((from, to));
+        self.cut.insert((from, to));
         Ok(())
     }
 
