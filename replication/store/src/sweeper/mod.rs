@@ -122,11 +122,11 @@ impl State<'_> {
         if tables < minimum(is_writing) || self.examined == Some((written, tables)) {
             return Ok(true);
         }
-        // A compaction keeps everything that a backup still reads.
+        let gaps = dead::gaps(logs);
+        // A compaction keeps everything that a backup still reads. A backup that starts later does not read these gaps.
         if logs.moments.load(Relaxed) > 0 || logs.is_rolled_back() {
             return Ok(true);
         }
-        let gaps = dead::gaps(logs);
         let measure = || dead::regions(&gaps, |keys| dead::size(&logs.db, log, keys));
         let total = |regions: &[Region]| regions.iter().map(|region| region.dead).sum::<u64>();
         let regions = measure();

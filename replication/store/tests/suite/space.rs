@@ -64,7 +64,8 @@ fn deleted_drained_and_shortened_logs_free_their_space() {
     let folder = tempfile::tempdir().unwrap();
     let store = start(folder.path());
     fill(&store, 1..21, 2);
-    assert!(table_bytes(folder.path()) > 30 * MIB);
+    // Up to 12 MiB are in memtables until the flushes have caught up.
+    eventually("the flushes", || table_bytes(folder.path()) > 30 * MIB);
     let moment = store.moment(Duration::ZERO, || {});
     let writes = (1..20).map(|queue| match queue % 4 {
         0 => release(queue, 1),
