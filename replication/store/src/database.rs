@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRecoveryMode, ReadOptions,
+    DBRecoveryMode, ErrorKind, ReadOptions, WaitForCompactOptions,
 };
 use warren_replication::types::{Boot, Incarnation, NodeId};
 
@@ -334,6 +334,14 @@ impl Drop for Database {
 /// A column family that `open` has opened.
 pub(crate) fn column<'a>(db: &'a DB, name: &'static str) -> Result<&'a ColumnFamily, StoreError> {
     db.cf_handle(name).ok_or(StoreError::Identity("a column family is missing"))
+}
+
+/// The error of a flush, a compaction or a write from which RocksDB has not recovered. Never waits for the write queue.
+pub(crate) fn background_error(db: &DB) -> Option<rocksdb::Error> {
+    let mut options = WaitForCompactOptions::default();
+    // In microseconds. Zero would mean no timeout.
+    options.set_timeout(1);
+    db.wait_for_compact(&options).err().filter(|error| error.kind() != ErrorKind::TimedOut)
 }
 
 fn database_options(options: &Options) -> rocksdb::Options {

@@ -3,6 +3,7 @@
 //! dead data instead. It also keeps compactions from filling the disk, restores the [`reserve`], and updates the file
 //! `vouched` of an idle store.
 
+mod automatic;
 mod dead;
 
 use std::sync::Arc;
@@ -12,13 +13,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rocksdb::properties::{LIVE_SST_FILES_SIZE, NUM_SNAPSHOTS};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch, WriteOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, WriteBatch};
 
 use crate::database::LOG;
 use crate::error::StoreError;
 use crate::identity::synced;
 use crate::logs::Logs;
 use crate::reserve::{self, DiskSpace};
+use automatic::AutomaticCompactions;
 use dead::{Keys, MIN_DEAD, Region};
 
 /// The shortest time between two passes.
@@ -49,7 +51,8 @@ impl Sweeper {
     pub(crate) fn start(logs: Arc<Logs>, requests: Receiver<Request>, keeps_reserve: bool) -> Result<Self, StoreError> {
         let shared = Arc::clone(&logs);
         let run = move || {
-            State { logs: &shared, keeps_reserve, compacts: false, written: 0, dead: 0, residue: 0, examined: None }
+            let compactions = AutomaticCompactions::default();
+            State { logs: &shared, keeps_reserve, compactions, written: 0, dead: 0, residue: 0, examined: None }
                 .run(&requests);
         };
         let thread = std::thread::Builder::new().name("sweeper".to_owned()).spawn(run);
@@ -76,8 +79,7 @@ pub(crate) fn request(sweeper: &Sender<Request>, request: Request) {
 struct State<'a> {
     logs: &'a Logs,
     keeps_reserve: bool,
-    /// Whether RocksDB starts compactions itself. It does not when the store is opened.
-    compacts: bool,
+    compactions: AutomaticCompactions,
     /// [`Logs::written`] at the last pass.
     written: u64,
     /// The dead bytes at the last pass.
@@ -158,27 +160,11 @@ impl State<'_> {
             .is_disk_low
             .store(space.is_some_and(|space| is_low || space.available() < logs.segments.size), Relaxed);
         let is_cramped = is_low || space.is_some_and(|space| space.free < tables.min(COMPACTION_ROOM));
-        // After a failed write to its manifest, RocksDB keeps the tables that the record may refer to. A change of
-        // options counts as a successful write to the manifest, so RocksDB would delete them.
-        if self.compacts == is_cramped && self.accepts_writes() {
-            let disabled = if is_cramped { "true" } else { "false" };
-            // RocksDB applies the option even if it cannot write its file of options.
-            if let Err(error) = logs.db.set_options_cf(logs.family(LOG)?, &[("disable_auto_compactions", disabled)]) {
-                tracing::debug!(%error, "cannot store RocksDB's options");
-            }
-            self.compacts = !is_cramped;
-        }
+        self.compactions.set(&logs.db, !is_cramped)?;
         if self.keeps_reserve {
             reserve::restore(&logs.data, false)?;
         }
         Ok(is_cramped)
-    }
-
-    /// Whether RocksDB is neither stalled nor stopped by an error.
-    fn accepts_writes(&self) -> bool {
-        let mut options = WriteOptions::default();
-        options.set_no_slowdown(true);
-        self.logs.db.write_opt(WriteBatch::default(), &options).is_ok()
     }
 
     /// Frees the dead bytes of these regions. Returns false if the disk lacks the room for some of them. A compaction
