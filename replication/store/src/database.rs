@@ -119,20 +119,19 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
 
     let cache = Cache::new_lru_cache(options.cache_bytes);
     let log = log_family(options, &cache);
-    let families = [
-        ColumnFamilyDescriptor::new("default", small_family(&cache)),
-        ColumnFamilyDescriptor::new(LOG, log.clone()),
-        ColumnFamilyDescriptor::new(META, small_family(&cache)),
-        ColumnFamilyDescriptor::new(RAFT_LOG, small_family(&cache)),
-        ColumnFamilyDescriptor::new(RAFT_STATE, small_family(&cache)),
-    ];
+    let open = |tuning: &rocksdb::Options| {
+        let families = ["default", LOG, META, RAFT_LOG, RAFT_STATE].map(|name| {
+            ColumnFamilyDescriptor::new(name, if name == LOG { log.clone() } else { small_family(&cache) })
+        });
+        DB::open_cf_descriptors(tuning, &path, families).map_err(|error| explain_lock(error, &path))
+    };
     let mut tuning = database_options(options);
     let is_disk_low = space.is_some_and(|space| space.free < 2 * reserve::MAX_RESERVE);
     if is_disk_low {
         // RocksDB would allocate its log files in advance, with the space that draining needs.
         tuning = tuning.get_options_from_string("allow_fallocate=false")?;
     }
-    let mut db = DB::open_cf_descriptors(&tuning, &path, families).map_err(|error| explain_lock(error, &path))?;
+    let mut db = rebuild::open_database(data, &tuning, open)?;
     let found = db.latest_sequence_number();
     let vouched = Vouched::open(&data.join("vouched"))?;
     let found_vouched = vouched.sequence();

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use rocksdb::{DB, Options, SstFileWriter};
 
 use crate::database::{LOG, TABLE_BYTES, column};
-use crate::error::StoreError;
+use crate::error::{StoreError, is_table_damage};
 use crate::files::{list, sync_directory};
 use crate::keys::{Stored, entry_key, location_key};
 use crate::logs::load_extents;
@@ -29,6 +29,29 @@ pub(crate) fn request(data: &Path) -> Result<(), StoreError> {
     let due = data.join(DUE);
     fs::create_dir_all(&due).map_err(StoreError::file(&due))?;
     sync_directory(data)
+}
+
+/// Opens the database with `open`, even if an interrupted rebuild has left it without a table.
+///
+/// If RocksDB cannot sync the manifest while it ingests the new tables, it deletes its copies of them, although the
+/// manifest may refer to them. The originals are still in `rebuilt`, so the column family can be dropped.
+pub(crate) fn open_database(
+    data: &Path,
+    options: &Options,
+    open: impl Fn(&Options) -> Result<DB, StoreError>,
+) -> Result<DB, StoreError> {
+    match open(options) {
+        Err(error) if is_table_damage(&error) && data.join(COMPLETE).is_dir() => {
+            tracing::warn!(%error, "discarding the tables of an interrupted rebuild");
+            // This also ignores errors in the write-ahead log, which the start that began the rebuild has flushed.
+            let mut lenient = options.clone();
+            lenient.set_paranoid_checks(false);
+            open(&lenient)?.drop_cf(LOG)?;
+            // A missing table of another column family is reported now.
+            open(options)
+        }
+        opened => opened,
+    }
 }
 
 /// Rebuilds the tables if that was requested, or finishes an interrupted rebuild. Nothing else may use the database.

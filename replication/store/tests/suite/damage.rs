@@ -309,6 +309,26 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     assert_eq!(damaged(&start(folder.path()), Q, small), []);
 }
 
+/// RocksDB deletes the tables that it has ingested if it cannot sync the manifest that refers to them.
+#[test]
+fn a_rebuild_is_completed_although_an_ingested_table_is_missing() {
+    let (folder, table) = with_table();
+    fs::create_dir(folder.path().join("rebuilt")).unwrap();
+    let options = rocksdb::Options::default();
+    let mut rebuilt = rocksdb::SstFileWriter::create(&options);
+    rebuilt.open(folder.path().join("rebuilt/000001.sst")).unwrap();
+    for index in 1..=1_000 {
+        rebuilt.put((u128::from(Q.0) << 64 | u128::from(index)).to_be_bytes(), small(index)).unwrap();
+    }
+    rebuilt.finish().unwrap();
+    fs::remove_file(table).unwrap();
+    for _ in 0..2 {
+        let store = start(folder.path());
+        store.check_age(0).unwrap();
+        assert_eq!((damaged(&store, Q, small), indices(&*store).len()), (vec![], 1_000));
+    }
+}
+
 /// After a failed fsync, the page cache has data that the disk lacks. Here the image of the disk is changed instead.
 #[test]
 fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
