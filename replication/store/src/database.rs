@@ -20,6 +20,7 @@ use crate::logs::{Logs, load_extents};
 use crate::segments::{self, Reclaimer, Segments};
 use crate::sweeper::Sweeper;
 use crate::vouched::Vouched;
+use crate::watchdog::Watchdog;
 use crate::writing::Writer;
 use crate::{files, manifest, rebuild, reserve};
 
@@ -81,6 +82,8 @@ pub struct Database {
     pub(crate) logs: Arc<Logs>,
     reclaimer: Reclaimer,
     sweeper: Sweeper,
+    /// Runs until the final writes of `drop` have returned.
+    _watchdog: Watchdog,
     identity: Identity,
     /// Its last sequence number when it was opened.
     found: u64,
@@ -140,6 +143,8 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
     let identity = identity::establish(&db, data, &options.node, was_used)?;
     [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family))?;
     rebuild::run_if_due(&mut db, data, &log)?;
+    let db = Arc::new(db);
+    let watchdog = Watchdog::start(Arc::clone(&db))?;
     let clean = identity::clean(&db)?;
     segments::replay(&directory, &db)?;
     let segments = Segments::open(&directory, options.segment_bytes, &db, is_disk_low)?;
@@ -167,6 +172,7 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
         lacks_segments: logs.segments.lacks_files(),
         reclaimer: Reclaimer::start(Arc::clone(&logs))?,
         sweeper: Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?,
+        _watchdog: watchdog,
         logs,
         identity,
         found,

@@ -29,6 +29,7 @@ mod segments;
 mod sweeper;
 mod view;
 mod vouched;
+mod watchdog;
 mod writing;
 
 pub use aside::read_aside;

@@ -5,6 +5,7 @@
 //! prefix, since a seek over many deleted keys takes seconds.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::Sender;
 
@@ -30,7 +31,7 @@ const DAMAGED_BYTES: usize = 1 << 10;
 
 /// The part of a [`Database`] that its threads share.
 pub(crate) struct Logs {
-    pub(crate) db: DB,
+    pub(crate) db: Arc<DB>,
     /// Where each queue's log begins and ends. Changed only under the `writer` lock.
     pub(crate) extents: RwLock<FxHashMap<QueueId, Extent>>,
     pub(crate) writer: Mutex<Writer>,

@@ -4,15 +4,18 @@ use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rocksdb::Env;
+use rocksdb::properties::IS_WRITE_STOPPED;
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, DiskSpace, LogStore, Options, is_shortage, open};
 
 use crate::mounts::{MOUNTS, mount, unshared};
-use crate::segments::files;
+use crate::segments::{append, files};
 use crate::{all, eventually};
 
 const MIB: u64 = 1 << 20;
@@ -120,6 +123,33 @@ fn tables_without_live_entries_are_deleted_from_a_full_disk() {
         drop(store);
         let store = start(&data);
         assert_eq!([1, 2, 3].map(|queue| intact(&store, queue)), [PER_MIB, 24 * PER_MIB, 24 * PER_MIB]);
+    });
+}
+
+#[test]
+fn a_stalled_write_fails_when_the_flush_finds_the_disk_full() {
+    unshared(MOUNTS, |disk| {
+        assert!(mount(&["-t", "tmpfs", "-o", "size=128m", "tmpfs"], disk));
+        let data = disk.join("data");
+        let store = start(&data);
+        // Without background threads, flushes are only queued. This test has the process to itself.
+        let mut env = Env::new().unwrap();
+        env.set_high_priority_background_threads(0);
+        env.set_low_priority_background_threads(0);
+        let shared = Arc::clone(&store);
+        let writer = thread::spawn(move || {
+            let entry = Bytes::from(vec![7; (MIB / PER_MIB) as usize]);
+            let mut writes = (1..).map(|index| (index, shared.write(&append(QueueId(1), index, entry.clone()))));
+            writes.find_map(|(index, result)| Some((index - 1, result.err()?))).unwrap()
+        });
+        eventually("a stall", || store.rocksdb().property_int_value(IS_WRITE_STOPPED).unwrap() == Some(1));
+        fill_disk(&disk.join("ballast"));
+        env.set_low_priority_background_threads(1);
+        eventually("the end of the write", || writer.is_finished());
+        let (written, error) = writer.join().unwrap();
+        assert!(is_shortage(&error), "{error}");
+        drop(store);
+        assert_eq!(intact(&start(&data), 1), written);
     });
 }
 
