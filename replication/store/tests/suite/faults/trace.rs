@@ -75,3 +75,12 @@ impl<'a> Call<'a> {
             || (self.file.starts_with("aside") && !self.name.starts_with("mkdir"))
     }
 }
+
+/// The sequence number of each success in the writer's trace.
+pub(super) fn vouched(trace: &str) -> impl Iterator<Item = u64> {
+    trace.lines().filter_map(|line| line.strip_prefix("ok ")?.parse().ok())
+}
+
+pub(super) fn read_trace(directory: &Path, thread: &str) -> String {
+    fs::read_to_string(directory.join(thread)).unwrap_or_default()
+}
