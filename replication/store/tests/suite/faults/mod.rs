@@ -31,7 +31,8 @@ mod trace;
 mod trial;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::mem::discriminant;
 use std::process::Command;
 use std::{env, thread};
 
@@ -46,12 +47,19 @@ use trace::{Call, WRITER, read_trace, vouched};
 use trial::{FAULTS, Fault, Trial, attempt, check_reports};
 use workload::Run;
 
-const DEFAULT_TRIALS: usize = 60;
-/// Trials spend much of their time in pauses and syncs.
-const PARALLEL_TRIALS: usize = 4;
+const DEFAULT_TRIALS: usize = 80;
+/// Trials spend most of their time in pauses and syncs.
+const PARALLEL_TRIALS: usize = 8;
 
-/// Trials by thread, call, and file name without its digits.
-type Trials = BTreeMap<(&'static str, String, String), Vec<Trial>>;
+/// The possible trials.
+#[derive(Default)]
+struct Trials {
+    /// By thread, call, and file name without its digits.
+    by_kind: BTreeMap<(&'static str, String, String), Vec<Trial>>,
+    /// A crash and an error at each kind of essential call in each kind of action. These precede a random sample, in
+    /// which the many kinds of calls of a start would crowd them out.
+    essential: Vec<Trial>,
+}
 
 #[test]
 fn acknowledged_writes_survive_a_fault_at_any_system_call() {
@@ -64,11 +72,14 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
         return eprintln!("skipped: strace is not permitted");
     }
     let (starts, trials) = survey(&runs);
-    let possible: usize = trials.values().map(Vec::len).sum();
+    let possible: usize = trials.by_kind.values().map(Vec::len).sum();
     let selection = env::var("WARREN_FAULTS").unwrap_or_else(|_| DEFAULT_TRIALS.to_string());
     let selected: Vec<Trial> = match (selection.as_str(), selection.parse()) {
         ("all", _) => shuffle(trials, seed).collect(),
-        (_, Ok(count)) => manifest_errors(&trials).into_iter().chain(shuffle(trials, seed)).take(count).collect(),
+        (_, Ok(count)) => {
+            let fixed = [manifest_errors(&trials), trials.essential.clone()].concat();
+            fixed.into_iter().chain(shuffle(trials, seed)).take(count).collect()
+        }
         (list, _) => list.split(',').map(|text| Trial::parse(text).expect("WARREN_FAULTS is invalid")).collect(),
     };
     let (waiting, results) = (Mutex::new(selected.into_iter()), Mutex::new(Vec::new()));
@@ -96,7 +107,8 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
 
 /// Runs the workload without faults. Returns the directory that each run starts from, and all possible trials.
 fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
-    let (mut starts, mut trials) = (vec![tempfile::tempdir().unwrap()], Trials::new());
+    let (mut starts, mut trials) = (vec![tempfile::tempdir().unwrap()], Trials::default());
+    let mut seen = HashSet::new();
     for (number, run) in runs.iter().enumerate() {
         let directory = duplicate(starts[number].path());
         assert_eq!(spawn(&format!("survey {number}"), directory.path()), Ok(FINISHED));
@@ -107,11 +119,20 @@ fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
             if thread == WRITER {
                 check_reports(&trace, run).unwrap();
             }
-            for Call { name, file, .. } in trace.lines().filter_map(Call::parse) {
-                let nth = *counts.entry(name).and_modify(|count| *count += 1).or_insert(1);
-                let kind = (thread, name.to_owned(), file.replace(char::is_numeric, ""));
-                let trial = |fault| Trial { run: number, thread, call: name.to_owned(), nth, fault };
-                trials.entry(kind).or_default().extend(FAULTS.map(trial));
+            // Only the writer's trace has reports. The first is that of the start.
+            let (mut actions, mut action) = (run.actions.iter(), None);
+            for line in trace.lines() {
+                if line.starts_with("ok ") {
+                    action = actions.next().map(discriminant);
+                }
+                let Some(call) = Call::parse(line) else { continue };
+                let nth = *counts.entry(call.name).and_modify(|count| *count += 1).or_insert(1);
+                let kind = (thread, call.name.to_owned(), call.file.replace(char::is_numeric, ""));
+                let trial = |fault| Trial { run: number, thread, call: call.name.to_owned(), nth, fault };
+                if action.is_some() && call.is_essential() && seen.insert((action, kind.clone())) {
+                    trials.essential.extend([Fault::Kill, Fault::Error].map(trial));
+                }
+                trials.by_kind.entry(kind).or_default().extend(FAULTS.map(trial));
             }
         }
         (run.afterwards)(&directory.path().join("data"));
@@ -123,7 +144,7 @@ fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
 /// Takes one trial of each kind in turn, so that a small sample includes the rare calls.
 fn shuffle(trials: Trials, seed: u64) -> impl Iterator<Item = Trial> {
     let (mut random, mut ranked) = (StdRng::seed_from_u64(seed), Vec::new());
-    for mut kind in trials.into_values() {
+    for mut kind in trials.by_kind.into_values() {
         kind.shuffle(&mut random);
         ranked.extend(kind.into_iter().enumerate());
     }
@@ -136,7 +157,7 @@ fn shuffle(trials: Trials, seed: u64) -> impl Iterator<Item = Trial> {
 /// precede the sweeper's change of options, and all of those in the rebuild.
 fn manifest_errors(trials: &Trials) -> Vec<Trial> {
     let errors = |thread, run| {
-        let syncs = trials.get(&(thread, "fdatasync".to_owned(), "db/MANIFEST-".to_owned()));
+        let syncs = trials.by_kind.get(&(thread, "fdatasync".to_owned(), "db/MANIFEST-".to_owned()));
         syncs.into_iter().flatten().filter(move |trial| trial.run == run && trial.fault == Fault::Error).cloned()
     };
     errors("rocksdb:high", 1).take(1).chain(errors("rocksdb:low", 1).take(1)).chain(errors(WRITER, 4)).collect()
