@@ -143,11 +143,13 @@ fn a_stalled_write_fails_when_the_flush_finds_the_disk_full() {
             writes.find_map(|(index, result)| Some((index - 1, result.err()?))).unwrap()
         });
         eventually("a stall", || store.rocksdb().property_int_value(IS_WRITE_STOPPED).unwrap() == Some(1));
+        // This closes the older logs. The flush would otherwise do that, and use the space allocated for them.
+        store.sync().unwrap();
         fill_disk(&disk.join("ballast"));
         env.set_low_priority_background_threads(1);
         eventually("the end of the write", || writer.is_finished());
         let (written, error) = writer.join().unwrap();
-        assert!(is_shortage(&error), "{error}");
+        assert!(is_shortage(&error) && error.to_string().contains(".sst"), "{error}");
         drop(store);
         assert_eq!(intact(&start(&data), 1), written);
     });
