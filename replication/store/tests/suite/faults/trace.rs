@@ -23,7 +23,6 @@ const CALLS: &str = "write,pwrite64,pwritev,fsync,fdatasync,?sync_file_range,fal
                      ?rename,?renameat,renameat2,?unlink,unlinkat,?rmdir,?mkdir,mkdirat";
 
 /// Traces the thread with this name until it ends, and appends its calls to `output`.
-#[expect(clippy::zombie_processes, reason = "strace outlives this process")]
 pub(super) fn attach(thread: &str, inject: Option<&str>, output: &Path) {
     // Yama otherwise forbids a process to trace its parent. The call fails on a kernel without Yama.
     let _ = set_ptracer(PTracer::ProcessID(getpid()));
