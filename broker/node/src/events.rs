@@ -120,9 +120,7 @@ impl Observer for CatalogEvents {
         self.limit_moves(state);
         self.events.update_subscriptions(state);
         self.users.send_replace(());
-        // A queue or partition that the catalog has not created yet is unknown, not deleted (§5.6).
-        let gone = |queue: &QueueId| queue.base() < state.next_queue() && state.queue(queue.base()).is_none();
-        let deleted: Vec<QueueId> = self.known.lock().iter().copied().filter(gone).collect();
+        let deleted: Vec<QueueId> = self.known.lock().iter().copied().filter(|id| state.was_deleted(*id)).collect();
         deleted.into_iter().for_each(|queue| self.deleted(queue));
         for node in state.nodes() {
             self.shards.catalog(Input::Registered(node.process.node, node.process.boot));

@@ -27,7 +27,7 @@
 //! - `placement.rs`: which nodes a queue should live on
 //! - `controller.rs`: the commands that follow from node failures
 //! - `recovery.rs`: recovery from one disk after a permanent loss of the majority
-//! - `snapshot.rs`: the encoding of the whole state
+//! - `snapshot.rs`: the encoding of the whole state; `startup.rs`: the states that a starting node may act on
 //! - `version.rs`: which features all nodes support
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +73,7 @@ mod sharing;
 mod shortlist;
 pub mod snapshot;
 pub mod standby;
+pub mod startup;
 pub mod streams;
 mod synchronization;
 pub mod topics;

@@ -29,6 +29,13 @@ impl State {
         self.last_queue.next()
     }
 
+    /// Whether a queue was deleted. A queue or partition that the catalog has not created yet is unknown, not deleted
+    /// (§5.6).
+    #[must_use]
+    pub fn was_deleted(&self, id: QueueId) -> bool {
+        id.base() < self.next_queue() && self.queue(id.base()).is_none()
+    }
+
     /// A queue by its id.
     #[must_use]
     pub fn queue(&self, queue: QueueId) -> Option<&Queue> {

@@ -9,6 +9,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, Snapshot};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
+use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
 use warren_replication::types::Process;
 
@@ -24,8 +25,7 @@ const GIVE_WAY: Duration = Duration::from_millis(50);
 /// The catalog's state and how far it is applied, for all of this node.
 pub(crate) struct Catalog {
     state: RwLock<State>,
-    /// This process and its nonce, which identify its registration.
-    registration: (Process, u64),
+    registration: Registration,
     observer: OnceLock<Arc<dyn Observer>>,
     /// Whether the observer has seen a state with this process's registration.
     is_current: watch::Sender<bool>,
@@ -38,7 +38,7 @@ impl Catalog {
     pub(crate) fn new(process: Process, nonce: u64) -> Self {
         Self {
             state: RwLock::new(State::default()),
-            registration: (process, nonce),
+            registration: Registration { process, nonce },
             observer: OnceLock::new(),
             is_current: watch::channel(false).0,
             applied: watch::channel(0).0,
@@ -81,19 +81,13 @@ impl Catalog {
     }
 
     /// Passes a state to the observer, with the changes that led to it, or with `None` if it was replaced.
-    ///
-    /// A starting node replays states that are older than the data on its disk: one from before a move would make it
-    /// delete the moved replica. Every state that an earlier process acted on precedes this process's registration,
-    /// so the observer sees nothing before that (§5.6).
+    /// The observer sees no state before this process's registration (§5.6).
     fn notify(&self, state: &State, changes: Option<&[Change]>) {
         let was_current = *self.is_current.borrow();
-        let (process, nonce) = self.registration;
-        if !was_current && state.node(process.node).is_none_or(|node| (node.process, node.nonce) != (process, nonce)) {
-            return;
-        }
-        match (self.observer.get(), changes.filter(|_| was_current)) {
-            (Some(observer), None) => observer.reset(state),
-            (Some(observer), Some(changes)) if !changes.is_empty() => observer.applied(state, changes),
+        let Some(update) = self.registration.update(was_current, state, changes) else { return };
+        match (self.observer.get(), update) {
+            (Some(observer), Update::Reset) => observer.reset(state),
+            (Some(observer), Update::Changes(changes)) if !changes.is_empty() => observer.applied(state, changes),
             _ => {}
         }
         if !was_current {
