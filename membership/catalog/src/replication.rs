@@ -57,6 +57,7 @@ impl State {
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
         let has_notes = self.reads_format_3();
+        let drops_lost = self.drops_lost_witnesses();
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let before = Amended::from(&**queue);
         let current = queue.assignment.epoch;
@@ -72,9 +73,12 @@ impl State {
         let (epoch, isr) = (assignment.epoch, &assignment.isr);
         let stands = |to: &NodeId| epoch == current && isr.iter().any(|member| member.node == *to);
         queue.handover = queue.handover.filter(stands);
-        // A member that drops its copy and gets a new one is no witness any more.
+        // A member that drops its copy and gets a new one is no witness any more. Neither is one that has lost entries:
+        // its damage report ends when it discards the rest, and its log is then shorter than it was.
+        let lost = assignment.damaged.iter().filter(|(_, damage)| damage.lost && drops_lost);
         queue.witnesses.retain(|_, members| {
             members.retain(|member| assignment.keeps(*member));
+            members.retain(|member| lost.clone().all(|(process, _)| process.member() != *member));
             !members.is_empty()
         });
         if has_notes && (queue.assignment.is_short() || assignment.unclean != queue.assignment.unclean) {

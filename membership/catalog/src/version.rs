@@ -123,6 +123,11 @@ impl State {
         self.version >= 9
     }
 
+    /// Whether a replica that has lost entries stops being a witness of unclean elections (§6.3).
+    pub(crate) const fn drops_lost_witnesses(&self) -> bool {
+        self.version >= 9
+    }
+
     /// Whether every node routes to [taps](crate::links) and delivers messages to links in their stored form.
     #[must_use]
     pub const fn serves_links(&self) -> bool {

@@ -214,6 +214,7 @@ fn what_no_process_outlived_is_taken_over_by_the_longest_log() {
     assert_eq!((assignment.leader, &assignment.isr), (Some(process(2, 2)), &members(&[2])));
     assert!(!assignment.damaged.contains_key(&process(2, 2)) && assignment.unclean == assignment.epoch);
     assert_eq!(world.queue(id).takeover.as_ref().unwrap().kept, Offset(4));
+    assert!(world.queue(id).witnesses.is_empty(), "the last member has lost entries, and cannot tell what existed");
 }
 
 /// §6.5: a planned move loses nothing, so a trailing backup catches up first.
