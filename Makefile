@@ -120,9 +120,12 @@ model: prerequisites ## Model-check the protocol with larger bounds (BOUND="mess
 	WARREN_MODEL="$(BOUND)" $(CARGO) test $(WORKSPACE) --lib -- model::promises --nocapture
 
 .PHONY: proof
-proof: prerequisites ## Disable each protocol rule in turn and record the failing checks in docs/PROOF.md
-	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(WORKSPACE) --lib -- proof:: --nocapture
-	WARREN_PROOF="$(CURDIR)/docs/PROOF.md" $(CARGO) test $(WORKSPACE) --test sim -- proof:: --nocapture
+proof: prerequisites ## Write the tables of mutations in docs/PROOF.md
+	$(CARGO) test $(WORKSPACE) --lib --test sim -- proof::write_table --ignored
+
+.PHONY: histories
+histories: prerequisites ## Record the simulators' missing and outdated histories (RULE=one mutation)
+	WARREN_RECORD=1 $(CARGO) test $(WORKSPACE) --lib --test sim -- proof::$(RULE) --skip every_mutation
 
 .PHONY: system
 system: build ## Run only the tests against clusters of processes

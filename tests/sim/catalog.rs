@@ -6,27 +6,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_catalog::balance::{Conditions, next_steps};
 use warren_catalog::controller::{View, decide};
+use warren_catalog::startup::Registration;
 use warren_catalog::{
     Addresses, Arguments, Change, Command, DeclareQueue, Outcome, Owner, PartitionCommand, Queue, Refusal, State,
-    Takeover, VERSION,
+    Takeover, VERSION, snapshot,
 };
-use warren_policy::{
-    ApplyTo, Clients, Distribution, FailBack, Group, Leaders, Limits, MinInSync, Mirror, Mode, Policy, PrimaryBackup,
-    Replicas, Synchronization,
-};
+use warren_policy::{ApplyTo, Distribution, Limits, Mode, Policy};
 use warren_queue::partition::Partition;
 use warren_queue::{Kind, Rules};
-use warren_replication::types::{Assignment, Damage, Durability, Lag, NodeId, Process, QueueId};
+use warren_replication::types::{Assignment, Damage, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, QueueInfo};
-
-use crate::rng::Rng;
 
 const VHOST: &str = "/";
 
 #[derive(Debug)]
 pub(crate) struct Catalog {
-    state: State,
+    pub(crate) state: State,
+    /// Raft's log: each command, with the length of `log` after it.
+    pub(crate) commands: Vec<(Command, usize)>,
+    /// The encoded state after each multiple of `snapshot_interval` commands.
+    snapshots: Vec<Vec<u8>>,
+    pub(crate) snapshot_interval: usize,
     /// What the nodes are told, in order.
     pub(crate) log: Vec<Input>,
     pub(crate) queues: BTreeMap<QueueId, Arc<Assignment>>,
@@ -34,49 +36,14 @@ pub(crate) struct Catalog {
     pub(crate) rules: BTreeMap<QueueId, Arc<Rules>>,
     /// Whether its queues are deleted with their last consumer.
     pub(crate) auto_delete: bool,
-    /// Whether its policies may lose messages (§6.3).
-    pub(crate) lossy: bool,
-    /// Whether that is because confirms only mean that all in-sync replicas have received a
-    /// message (§5.7).
-    memory: bool,
     /// The sites that are given up for lost (§4.9): each change of the set, with the length of
     /// the log at that time.
     lost: Vec<(usize, BTreeSet<&'static str>)>,
     /// Since when (µs) each queue has had no leader.
     down: BTreeMap<QueueId, u64>,
+    /// Since when (µs) each node has been dead.
+    dead: BTreeMap<NodeId, u64>,
     nonce: u64,
-}
-
-/// Changes a policy so that it may lose messages: backups trail; or any replica may lead after
-/// some time, or at once when the last leader's node stops (§4.2, §6.3).
-fn loosen(mode: &mut Mode, nodes: Vec<String>, rng: &mut Rng) {
-    let unclean_after = rng.pick(&[None, None, Some(0), Some(500), Some(3_000)]).flatten();
-    let always = rng.percent(30);
-    if rng.percent(60) {
-        *mode = Mode::PrimaryBackup(PrimaryBackup {
-            nodes,
-            min_in_sync: MinInSync::Count(1),
-            durability: Durability::Fsync,
-            fail_back: if rng.percent(50) { FailBack::Auto } else { FailBack::Manual },
-            clients: Clients::Any,
-            max_lag: rng.percent(80).then(|| any_lag(rng)),
-            synchronization: if rng.percent(20) { Synchronization::Manual } else { Synchronization::Automatic },
-            unclean_after,
-            unclean_after_stop: if always { Some(0) } else { unclean_after },
-        });
-    } else if let Mode::Mirror(mirror) = mode {
-        mirror.unclean_after = unclean_after;
-        // Or then only a replica that has everything.
-        mirror.unclean_after_stop = if always { Some(0) } else { unclean_after.filter(|_| rng.percent(70)) };
-    }
-}
-
-fn any_lag(rng: &mut Rng) -> Lag {
-    Lag {
-        messages: rng.pick(&[1, 5, 20, u64::MAX]).unwrap_or(1),
-        bytes: rng.pick(&[300, 3_000, u64::MAX]).unwrap_or(300),
-        micros: rng.pick(&[10_000, 100_000, 1_000_000]).unwrap_or(10_000),
-    }
 }
 
 /// The command for a request of this process, which considers `live` alive.
@@ -137,23 +104,25 @@ fn queue_name(queue: QueueId) -> String {
 }
 
 /// A node's configured name.
-fn name(node: NodeId) -> String {
+pub(crate) fn name(node: NodeId) -> String {
     format!("node-{node}")
 }
 
 impl Catalog {
-    pub(crate) fn new(lossy: bool, memory: bool) -> Self {
+    pub(crate) fn new(snapshot_interval: usize) -> Self {
         let mut catalog = Self {
             state: State::default(),
+            commands: Vec::new(),
+            snapshots: vec![snapshot::encode(&State::default()).unwrap()],
+            snapshot_interval,
             log: Vec::new(),
             queues: BTreeMap::new(),
             deleted: BTreeSet::new(),
             rules: BTreeMap::new(),
             auto_delete: false,
-            lossy,
-            memory,
             lost: Vec::new(),
             down: BTreeMap::new(),
+            dead: BTreeMap::new(),
             nonce: 0,
         };
         // Nothing in an empty catalog can refuse these.
@@ -165,32 +134,55 @@ impl Catalog {
     /// Commits the next command, and tells the nodes what it changes.
     pub(crate) fn commit(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         let (result, changes) = self.state.apply(command);
-        for change in changes {
-            match change {
-                Change::Queue(queue) => {
-                    if let Some(info) = self.info(queue) {
-                        self.queues.insert(queue, Arc::clone(&info.assignment));
-                        self.log.push(Input::Queue(info));
-                    }
+        for input in self.inputs(&self.state, &changes) {
+            match &input {
+                Input::Queue(info) => drop(self.queues.insert(info.queue, Arc::clone(&info.assignment))),
+                Input::Deleted(queue) => {
+                    self.queues.remove(queue);
+                    self.deleted.insert(*queue);
                 }
-                Change::QueueDeleted { queue, .. } => {
-                    self.queues.remove(&queue);
-                    self.deleted.insert(queue);
-                    self.log.push(Input::Deleted(queue));
-                }
-                Change::Node(node, _, boot) => self.log.push(Input::Registered(node, boot)),
                 _ => {}
             }
+            self.log.push(input);
+        }
+        self.commands.push((command.clone(), self.log.len()));
+        if self.commands.len().is_multiple_of(self.snapshot_interval) {
+            self.snapshots.push(snapshot::encode(&self.state).unwrap());
         }
         result
     }
 
-    fn info(&self, queue: QueueId) -> Option<QueueInfo> {
-        let Queue { assignment, handover, witnesses, generation, .. } = self.state.queue(queue)?;
+    /// The last snapshot within this many commands, and the number of commands that it contains.
+    pub(crate) fn snapshot(&self, commands: usize) -> (usize, &[u8]) {
+        let nth = commands / self.snapshot_interval;
+        (nth * self.snapshot_interval, &self.snapshots[nth])
+    }
+
+    /// The inputs of a shard for the changes that led to a state.
+    pub(crate) fn inputs(&self, state: &State, changes: &[Change]) -> Vec<Input> {
+        let input = |change: &Change| match change {
+            Change::Queue(queue) => self.info(state, *queue).map(Input::Queue),
+            Change::QueueDeleted { queue, .. } => Some(Input::Deleted(*queue)),
+            Change::Node(node, _, boot) => Some(Input::Registered(*node, *boot)),
+            _ => None,
+        };
+        changes.iter().filter_map(input).collect()
+    }
+
+    /// The inputs of a shard for a whole state.
+    pub(crate) fn all_inputs(&self, state: &State) -> Vec<Input> {
+        let boots = state.nodes().map(|node| Input::Registered(node.process.node, node.process.boot));
+        let lost = self.lost.last().map(|(_, lost)| Self::lost(lost));
+        let queues = state.queues().filter_map(|(queue, _)| self.info(state, queue)).map(Input::Queue);
+        boots.chain(lost).chain(queues).collect()
+    }
+
+    fn info(&self, state: &State, queue: QueueId) -> Option<QueueInfo> {
+        let Queue { assignment, handover, witnesses, generation, .. } = state.queue(queue)?;
         let (assignment, handover, witnesses) = (Arc::clone(assignment), *handover, witnesses.clone());
         let mut rules = self.rules.get(&queue.base()).cloned().unwrap_or_default();
-        let (partitions, index) = (self.state.partitioning(queue), queue.partition());
-        let wanted = self.state.requested_partitions(queue).ok().flatten().filter(|_| index == 0);
+        let (partitions, index) = (state.partitioning(queue), queue.partition());
+        let wanted = state.requested_partitions(queue).ok().flatten().filter(|_| index == 0);
         let partition =
             Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) };
         if partition != rules.partition {
@@ -210,7 +202,7 @@ impl Catalog {
     /// Changes a queue's rules, as a policy does.
     pub(crate) fn change_rules(&mut self, queue: QueueId, change: impl FnOnce(&mut Rules)) {
         change(Arc::make_mut(self.rules.entry(queue).or_default()));
-        self.log.extend(self.info(queue).map(Input::Queue));
+        self.log.extend(self.info(&self.state, queue).map(Input::Queue));
     }
 
     pub(crate) fn is_stream(&self, queue: QueueId) -> bool {
@@ -220,15 +212,6 @@ impl Catalog {
     /// Whether no node has to leave the queue's replicas any more.
     pub(crate) fn is_settled(&self, queue: QueueId) -> bool {
         self.state.queue(queue).is_none_or(|queue| queue.leaving().next().is_none())
-    }
-
-    /// What a node learns when it starts: everything as it is at this point.
-    pub(crate) fn snapshot(&self) -> Vec<Input> {
-        let boots = self.state.nodes().map(|node| Input::Registered(node.process.node, node.process.boot));
-        let queues = self.queues.keys().filter_map(|queue| self.info(*queue)).map(Input::Queue);
-        let deleted = self.deleted.iter().map(|queue| Input::Deleted(*queue));
-        let lost = self.lost.last().map(|(_, lost)| Self::lost(lost));
-        boots.chain(queues).chain(deleted).chain(lost).collect()
     }
 
     fn lost(lost: &BTreeSet<&'static str>) -> Input {
@@ -254,7 +237,11 @@ impl Catalog {
     }
 
     /// Registers a new boot, maybe with a new disk, and with entries that it cannot read.
-    pub(crate) fn register(&mut self, process: Process, damaged: Vec<(QueueId, Damage)>) -> Result<(), Refusal> {
+    pub(crate) fn register(
+        &mut self,
+        process: Process,
+        damaged: Vec<(QueueId, Damage)>,
+    ) -> Result<Registration, Refusal> {
         self.nonce += 1;
         self.commit(&Command::Register {
             name: name(process.node),
@@ -264,7 +251,7 @@ impl Catalog {
             voter: true,
             damaged,
         })?;
-        Ok(())
+        Ok(Registration { process, nonce: self.nonce })
     }
 
     pub(crate) fn declare(&mut self, queue: QueueId, by: Process, live: Vec<Process>) -> Result<Outcome, Refusal> {
@@ -294,55 +281,21 @@ impl Catalog {
         decide(&self.state, &View { live: live.clone(), dead, down, ..View::default() })
     }
 
+    /// The balancer's next steps of moves and of rebuilds on other nodes. `rebuild_after` is in milliseconds.
+    pub(crate) fn balance(&mut self, live: &BTreeSet<Process>, now: u64, rebuild_after: Option<u64>) -> Vec<Command> {
+        let dead = self.state.nodes().filter(|node| !live.contains(&node.process));
+        self.dead = dead.map(|node| (node.id(), self.dead.get(&node.id()).copied().unwrap_or(now))).collect();
+        let down = self.dead.iter().map(|(node, since)| (*node, (now - since) / 1_000)).collect();
+        next_steps(&self.state, &Conditions { live: live.clone(), down, rebuild_after, ..Conditions::default() })
+    }
+
     /// The last takeover by a leader that may have lacked something, if there was one.
     pub(crate) fn takeover(&self, queue: QueueId) -> Option<&Takeover> {
         self.state.queue(queue)?.takeover.as_ref()
     }
 
-    /// A random policy that may follow the present one: for all queues, on some of these nodes.
-    pub(crate) fn any_policy(&self, nodes: &[NodeId], rng: &mut Rng) -> Command {
-        let mut policies = self.policies();
-        if let [Policy { mode: Some(Mode::PrimaryBackup(settings)), .. }] = policies.as_mut_slice()
-            && self.lossy
-            && !self.memory
-            && rng.percent(50)
-        {
-            // No queue moves, but backups may trail by more or by less.
-            (settings.max_lag, settings.min_in_sync) = (Some(any_lag(rng)), MinInSync::Count(1));
-            return self.applying(policies);
-        }
-        let min_in_sync = match rng.below(10) {
-            0 => MinInSync::Count(1),
-            1..4 => MinInSync::Majority,
-            _ => MinInSync::Count(2),
-        };
-        let mut names: Vec<String> = nodes.iter().map(|node| name(*node)).collect();
-        let first = rng.below(names.len() as u64) as usize;
-        names.rotate_left(first);
-        names.truncate(rng.between(2, 3) as usize);
-        let leaders = rng.pick(&[Leaders::Balanced, Leaders::ClientLocal, Leaders::First]).unwrap_or(Leaders::Balanced);
-        let synchronization = if rng.percent(30) { Synchronization::Manual } else { Synchronization::Automatic };
-        let durability = if self.memory && rng.percent(75) { Durability::Memory } else { Durability::Fsync };
-        let mirror = Mirror { min_in_sync, durability, leaders, synchronization, ..Mirror::default() };
-        let mut mode = match rng.below(10) {
-            0..5 => Mode::Mirror(Mirror { replicas: Replicas::Count(3), ..mirror }),
-            5 => Mode::Mirror(Mirror { replicas: Replicas::All, ..mirror }),
-            6..8 => Mode::Mirror(Mirror { replicas: Replicas::Nodes(names.clone()), ..mirror }),
-            _ => Mode::PrimaryBackup(PrimaryBackup {
-                nodes: names.clone(),
-                min_in_sync,
-                durability,
-                fail_back: if rng.percent(50) { FailBack::Auto } else { FailBack::Manual },
-                clients: Clients::Any,
-                max_lag: None,
-                synchronization,
-                unclean_after: None,
-                unclean_after_stop: None,
-            }),
-        };
-        if self.lossy && !self.memory {
-            loosen(&mut mode, names, rng);
-        }
+    /// The command that gives all queues this mode.
+    pub(crate) fn applying_mode(&self, mode: Mode) -> Command {
         self.applying(vec![policy(Some(mode))])
     }
 
@@ -372,46 +325,9 @@ impl Catalog {
         self.state.nodes().filter(|node| node.stopping).map(warren_catalog::Node::id).collect()
     }
 
-    /// An operator's decision on who gets a copy, preferably for a queue that lacks one.
-    pub(crate) fn synchronize(&self, live: &BTreeSet<Process>, on: bool, rng: &mut Rng) -> Option<Command> {
-        let short = self.queues.iter().filter(|(_, assignment)| assignment.isr.len() < assignment.replicas.len());
-        let short: Vec<QueueId> = short.map(|(queue, _)| *queue).collect();
-        let queue = rng.pick(&short)?;
-        Some(Command::Synchronize { queue, on, live: live.iter().copied().collect() })
-    }
-
     /// Lets every node lead again.
     pub(crate) fn undrain(&self) -> Vec<Command> {
         let drained = self.state.nodes().filter(|node| node.drained);
         drained.map(|node| Command::Drain { node: node.id(), drained: false }).collect()
-    }
-
-    /// A random planned change of leaders (§6.5), if one is possible.
-    pub(crate) fn any_handover(&self, live: &BTreeSet<Process>, rng: &mut Rng) -> Option<Command> {
-        let groups: Vec<Group> = self.state.groups().map(|(group, ..)| group.clone()).collect();
-        let live: Vec<Process> = live.iter().copied().collect();
-        if !groups.is_empty() && rng.percent(50) {
-            let group = groups.into_iter().next()?;
-            let to = rng.pick(&live)?.node;
-            return Some(Command::MovePrimary { group, to, live });
-        }
-        if rng.percent(20) {
-            let process = rng.pick(&live)?;
-            return Some(match rng.below(4) {
-                0 => Command::Stop { process },
-                1 => Command::Depart { process },
-                n => Command::Drain { node: process.node, drained: n == 2 },
-            });
-        }
-        let queues: Vec<QueueId> = self.queues.keys().copied().collect();
-        let queue = rng.pick(&queues)?;
-        let Queue { assignment, .. } = self.state.queue(queue)?;
-        let (epoch, version) = (assignment.epoch, assignment.version);
-        if rng.percent(10) {
-            // Without asking its leader.
-            return Some(Command::Handover { queue, epoch, version, to: None, live, released: false });
-        }
-        let members: Vec<NodeId> = assignment.isr.iter().map(|member| member.node).collect();
-        Some(Command::PlanHandovers { moves: vec![(queue, epoch, rng.pick(&members)?)] })
     }
 }

@@ -1,7 +1,7 @@
 //! The clients: publishers that count their confirms; and consumers that acknowledge, return and
 //! hold messages, get, purge, and close their channels.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
@@ -9,9 +9,10 @@ use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, Process, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
 
+use crate::history::Role;
 use crate::oracle::{Holder, Oracle};
 use crate::rng::Rng;
-use crate::sites::{Link, Reach};
+use crate::sites::{Link, Reach, SITES};
 use crate::streams::Reader;
 
 /// One channel of one connection on one node.
@@ -81,33 +82,23 @@ impl Client {
         index: usize,
         node: usize,
         process: Process,
-        (queues, delayed): (&[QueueId], &BTreeSet<QueueId>),
-        rng: &mut Rng,
-        publisher: bool,
-    ) -> Option<Self> {
-        let queue = rng.pick(queues).filter(|queue| publisher || !delayed.contains(queue))?;
-        let other = if rng.percent(30) { rng.pick(queues)? } else { queue };
-        let kind = if publisher {
-            let window = rng.between(1, 30) as usize;
-            Kind::Publisher { sequence: 0, pending: BTreeMap::new(), window }
-        } else {
-            let no_ack = rng.percent(15);
-            let prefetch = rng.pick(&[0, 1, 2, 5, 20]).unwrap_or(0);
-            let cancel_on_failover = !no_ack && rng.percent(20);
-            Kind::Consumer(Consumer { prefetch, no_ack, cancel_on_failover, ..Consumer::default() })
+        queue: QueueId,
+        role: Role,
+        exists: impl Fn(QueueId) -> bool,
+    ) -> Self {
+        let other = match role {
+            Role::Publisher { also, .. } if exists(also) => also,
+            _ => queue,
         };
-        Some(Self { node, process, connection: index as u64 + 1, opened: 0, queue, other, kind })
-    }
-
-    /// A consumer of this queue that accepts everything.
-    pub(crate) fn drain(index: usize, node: usize, process: Process, queue: QueueId) -> Self {
-        let kind = Kind::Consumer(Consumer { prefetch: 50, ..Consumer::default() });
-        Self { node, process, connection: index as u64 + 1, opened: 0, queue, other: queue, kind }
-    }
-
-    /// A link of another site that shares this queue.
-    pub(crate) fn link(index: usize, node: usize, process: Process, queue: QueueId, link: Link) -> Self {
-        Self { kind: Kind::Link(link), ..Self::drain(index, node, process, queue) }
+        let kind = match role {
+            Role::Publisher { window, .. } => Kind::Publisher { sequence: 0, pending: BTreeMap::new(), window },
+            Role::Consumer { prefetch, no_ack, cancel_on_failover } => {
+                Kind::Consumer(Consumer { prefetch, no_ack, cancel_on_failover, ..Consumer::default() })
+            }
+            Role::Reader { prefetch, from } => Kind::Reader(Reader::new(prefetch, from)),
+            Role::Link { site, prefetch } => Kind::Link(Link::new(SITES[site], prefetch)),
+        };
+        Self { node, process, connection: index as u64 + 1, opened: 0, queue, other, kind }
     }
 
     pub(crate) fn queue(&self) -> QueueId {
@@ -288,14 +279,16 @@ impl Client {
                 for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                     match pending.remove(&(queue, sequence)) {
                         Some(message) => oracle.confirmed(&message),
-                        None => oracle.fail(|| format!("{queue:?}: {sequence} was confirmed twice, or never sent")),
+                        None => {
+                            oracle.wrong_reply(|| format!("{queue:?}: {sequence} was confirmed twice, or never sent"))
+                        }
                     }
                 }
             }
             (Kind::Publisher { pending, .. }, ToChannel::Refused(queue, ranges)) => {
                 for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                     if pending.remove(&(queue, sequence)).is_none() {
-                        oracle.fail(|| format!("{queue:?}: {sequence} was refused after it was answered"));
+                        oracle.wrong_reply(|| format!("{queue:?}: {sequence} was refused after it was answered"));
                     }
                 }
             }
@@ -320,12 +313,12 @@ impl Client {
                 if consumer.number == Some((number, false)) && attached {
                     consumer.number = Some((number, true));
                 } else if consumer.number.is_some_and(|(mine, _)| mine == number) {
-                    oracle.fail(|| format!("consume was answered {attached} the second time, or refused"));
+                    oracle.wrong_reply(|| format!("consume was answered {attached} the second time, or refused"));
                 }
             }
             (Kind::Consumer(consumer), ToChannel::Got { get, queue, found, .. }) => {
                 if consumer.get.take_if(|mine| *mine == get).is_none() {
-                    oracle.fail(|| format!("{queue:?}: a get was answered twice"));
+                    oracle.wrong_reply(|| format!("{queue:?}: a get was answered twice"));
                 }
                 if let Some((offset, redelivered, message, _)) = found {
                     oracle.delivered(queue, offset.0, redelivered, &message, holder, alive);
@@ -338,12 +331,12 @@ impl Client {
             }
             (Kind::Consumer(consumer), ToChannel::Purged { request, .. }) => {
                 if consumer.purge.take_if(|mine| *mine == request).is_none() {
-                    oracle.fail(|| "a purge was answered twice".to_owned());
+                    oracle.wrong_reply(|| "a purge was answered twice".to_owned());
                 }
             }
             (Kind::Consumer(consumer), ToChannel::Counted { request, .. }) => {
                 if consumer.count.take_if(|mine| *mine == request).is_none() {
-                    oracle.fail(|| "a count was answered twice".to_owned());
+                    oracle.wrong_reply(|| "a count was answered twice".to_owned());
                 }
             }
             (Kind::Consumer(consumer), ToChannel::Cancelled { .. }) if consumer.cancel_on_failover => {
@@ -361,15 +354,15 @@ impl Client {
             (Kind::Link(link), event) => {
                 let said = format!("{event:?}");
                 if !link.hear(event, holder, oracle, alive, &mut wants) {
-                    oracle.fail(|| format!("a link of {queue_of_mine:?} heard {said}"));
+                    oracle.wrong_reply(|| format!("a link of {queue_of_mine:?} heard {said}"));
                 }
             }
             (Kind::Reader(reader), event) => {
                 if !reader.hear(&event, oracle) {
-                    oracle.fail(|| format!("a reader of {queue_of_mine:?} heard {event:?}"));
+                    oracle.wrong_reply(|| format!("a reader of {queue_of_mine:?} heard {event:?}"));
                 }
             }
-            (_, event) => oracle.fail(|| format!("{key:?} of {queue_of_mine:?} heard {event:?}")),
+            (_, event) => oracle.wrong_reply(|| format!("{key:?} of {queue_of_mine:?} heard {event:?}")),
         }
         wants
     }

@@ -18,12 +18,15 @@ use warren_shard::{Settings, Shard};
 use crate::catalog::{Catalog, command};
 use crate::disk::Disk;
 use crate::rng::Rng;
+use crate::startup;
 
 pub(crate) const QUEUE: QueueId = QueueId(1);
 pub(crate) const NODES: usize = 3;
 pub(crate) const MS: u64 = 1_000;
 /// How long it takes until a crash is noticed.
 const DETECTION: u64 = 300 * MS;
+/// The number of commands between two snapshots of the catalog.
+const SNAPSHOT_INTERVAL: usize = 10;
 /// The interval between ticks shortly after any activity, and otherwise.
 const TICKS: [u64; 2] = [100 * MS, 2_000 * MS];
 
@@ -135,7 +138,7 @@ impl<C: Clients> Cluster<C> {
             target: Target::default(),
             rng,
             settings,
-            catalog: Catalog::new(false, false),
+            catalog: Catalog::new(SNAPSHOT_INTERVAL),
             nodes: (0..NODES as u64).map(node).collect(),
             agenda: BTreeMap::new(),
             scheduled: 0,
@@ -303,9 +306,10 @@ impl<C: Clients> Cluster<C> {
         for (queue, recovery) in it.disk.recover().unwrap() {
             shard.recover(queue, Replica::new(it.process, recovery, self.settings.replica.clone()));
         }
-        self.catalog.register(it.process, Vec::new()).unwrap();
+        let registration = self.catalog.register(it.process, Vec::new()).unwrap();
+        let inputs = startup::replay(&self.catalog, registration, shard.queues(), it.applied).unwrap();
         (it.shard, it.applied) = (Some(shard), self.catalog.log.len());
-        self.catalog.snapshot().into_iter().for_each(|input| self.mail(node, input));
+        inputs.into_iter().for_each(|input| self.mail(node, input));
         self.mail(node, Input::Live(self.live()));
         self.catalog_changed();
         (0..NODES).for_each(|other| self.soon(Event::Connect(node, other)));

@@ -1,5 +1,5 @@
 //! A node's store. Group commits reach it in order, after some time. A crash loses any suffix of
-//! what was not synced, and may flip a bit.
+//! what was not synced, and faults may flip a bit or remove synced entries.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, QueueId};
+use warren_replication::types::{Boot, Epoch, Index, Position, QueueId};
 
 use crate::rng::Rng;
 
@@ -133,6 +133,33 @@ impl Disk {
         bytes[at] ^= 1 << rng.below(8);
         disk.flipped.insert(index, std::mem::replace(entry, bytes.into()));
         true
+    }
+
+    /// The entry in which a bit has flipped.
+    pub(crate) fn corrupt_entry(&self) -> Option<(QueueId, Position)> {
+        let position = |disk: &QueueDisk| record::position(disk.flipped.values().next()?).ok();
+        self.queues.iter().find_map(|(queue, disk)| Some((*queue, position(disk)?)))
+    }
+
+    /// Drops the last entries of a log, and returns its former end. If the checkpoint covers any of them, nothing but
+    /// the epoch is left.
+    pub(crate) fn shorten(&mut self, queue: QueueId, entries: u64) -> Option<Index> {
+        let disk = self.queues.get_mut(&queue)?;
+        let last = *disk.entries.keys().next_back()?;
+        let from = (last + 1).saturating_sub(entries);
+        if Recovery::new(queue, disk.epoch, disk.checkpoint.clone()).is_ok_and(|known| known.first().0 <= from) {
+            disk.entries.split_off(&from);
+        } else {
+            *disk = QueueDisk { epoch: disk.epoch, ..QueueDisk::default() };
+        }
+        self.seen.insert(queue, disk.clone());
+        Some(Index(last))
+    }
+
+    pub(crate) fn shorten_all(&mut self, entries: u64) {
+        for queue in self.queues.keys().copied().collect::<Vec<_>>() {
+            self.shorten(queue, entries);
+        }
     }
 
     pub(crate) fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Vec<Bytes> {

@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_catalog::Takeover;
+use warren_history::violation;
 use warren_message::Message;
-use warren_queue::{Kind, Reason, Rules};
+use warren_queue::{Kind as QueueKind, Reason, Rules};
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
@@ -27,6 +28,7 @@ use partings::Parting;
 use crate::rng::Rng;
 use crate::rules;
 use crate::sites::Sites;
+use crate::violation::{Kind, Violation};
 
 /// Who a message was given to: a channel of a process, in one use of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +79,7 @@ pub(crate) struct Oracle {
     /// was cut off for longer than others must wait (§2.7).
     excused: HashMap<Process, u64>,
     /// The first violation of a promise.
-    pub(crate) violation: Option<String>,
+    pub(crate) violation: Option<Violation>,
     pub(crate) deliveries: u64,
     pub(crate) confirms: u64,
     pub(crate) redeliveries: u64,
@@ -164,7 +166,7 @@ impl QueueFacts {
         epoch: Epoch,
         queue_state: &QueueState,
         entries: impl Iterator<Item = (u64, &'a Bytes)>,
-    ) -> Result<Vec<SettleReason>, String> {
+    ) -> Result<Vec<SettleReason>, Violation> {
         let nth = self.histories.iter().rposition(|history| history.since <= epoch).unwrap_or(0);
         let around = Around { rules: &self.rules, moved: &self.moved };
         let mut left = Vec::new();
@@ -185,13 +187,18 @@ impl QueueFacts {
 }
 
 impl Oracle {
-    pub(crate) fn fail(&mut self, what: impl FnOnce() -> String) {
+    pub(crate) fn fail(&mut self, what: impl FnOnce() -> Violation) {
         if self.violation.is_none() {
             self.violation = Some(what());
         }
     }
 
-    fn check(&mut self, good: bool, what: impl FnOnce() -> String) {
+    /// A client has received a reply that it cannot expect.
+    pub(crate) fn wrong_reply(&mut self, what: impl FnOnce() -> String) {
+        self.fail(|| violation!(WrongReply, "{}", what()));
+    }
+
+    fn check(&mut self, good: bool, what: impl FnOnce() -> Violation) {
         if !good {
             self.fail(what);
         }
@@ -209,26 +216,27 @@ impl Oracle {
         let facts = self.queues.entry(queue).or_default();
         let mut wrong = None;
         if !facts.is(offset, id) {
-            wrong = Some(format!("message {id} was read as {offset} and nobody committed that"));
+            wrong =
+                Some(violation!(UncommittedDelivery, "message {id} was read as {offset} and nobody committed that"));
         }
         if let Some(begins) = begins {
             if offset < begins {
-                wrong = Some(format!("{offset} was read, and {begins} was to come next"));
+                wrong = Some(violation!(StreamGap, "{offset} was read, and {begins} was to come next"));
             }
             // If several histories have the message, the reader may have read any of them.
             let left_out = |history: &History| history.live_from(begins).filter(|missing| *missing < offset);
             let mut read = facts.histories.iter().filter(|history| history.messages.contains_key(&offset));
             if read.all(|history| left_out(history).is_some()) {
                 let missing = facts.now().live_from(begins);
-                wrong = Some(format!("{offset} was read, and {missing:?} is kept and was left out"));
+                wrong = Some(violation!(StreamGap, "{offset} was read, and {missing:?} is kept and was left out"));
             }
         }
         match published(&mut self.published, id) {
             Some(published) if published.queue == queue => published.delivered = true,
-            _ => wrong = Some(format!("message {id} was never published here")),
+            _ => wrong = Some(violation!(UncommittedDelivery, "message {id} was never published here")),
         }
         if let Some(what) = wrong {
-            self.fail(|| format!("{queue:?}: {what}"));
+            self.fail(|| what.at(format!("{queue:?}")));
         }
     }
 
@@ -258,12 +266,6 @@ impl Oracle {
         &self.queue(queue).rules
     }
 
-    /// The queues that have no consumers, as they only delay messages.
-    pub(crate) fn delayed(&self) -> BTreeSet<QueueId> {
-        let delayed = self.queues.iter().filter(|(_, facts)| facts.rules.kind == Kind::Delayed);
-        delayed.map(|(queue, _)| *queue).collect()
-    }
-
     /// A message is handed over to be moved on.
     pub(crate) fn moved(&mut self, queue: QueueId, transfer: &Transfer, wall: u64) {
         self.moves += 1;
@@ -272,16 +274,16 @@ impl Oracle {
         facts.moved.insert(offset);
         let (message, same) = (facts.known(offset).copied(), facts.is(offset, id));
         let known = match transfer.reason {
-            Reason::Due => facts.rules.kind == Kind::Delayed,
+            Reason::Due => facts.rules.kind == QueueKind::Delayed,
             _ => facts.rules.dead_letter.is_some(),
         };
-        self.check(known, || format!("{queue:?}: {offset} moves on for {:?}", transfer.reason));
-        self.check(same, || format!("{queue:?}: {offset} moves on as message {id}, and is {message:?}"));
+        self.check(known, || violation!(RuleBroken, "{queue:?}: {offset} moves on for {:?}", transfer.reason));
+        self.check(same, || violation!(RuleBroken, "{queue:?}: {offset} moves on as message {id}, and is {message:?}"));
         if matches!(transfer.reason, Reason::Due | Reason::Expired) {
             // Wall clocks differ by up to 200 ms.
             let due = message.and_then(|known| known.due());
             self.check(due.is_some_and(|due| due <= wall + 200), || {
-                format!("{queue:?}: {offset} moves on before {due:?}")
+                violation!(RuleBroken, "{queue:?}: {offset} moves on before {due:?}")
             });
         }
     }
@@ -304,7 +306,9 @@ impl Oracle {
         if !committed {
             self.published[id as usize] = None;
         }
-        self.check(known, || format!("{queue:?}: {session:?} {sequence} was confirmed and nobody committed it"));
+        self.check(known, || {
+            violation!(FalseConfirm, "{queue:?}: {session:?} {sequence} was confirmed and nobody committed it")
+        });
     }
 
     /// Checks a leader's committed state after a turn (promises 1, 2, 4).
@@ -331,7 +335,7 @@ impl Oracle {
                 self.expired += count(SettleReason::Expired);
                 self.dropped += count(SettleReason::Dropped);
             }
-            Err(what) => self.fail(|| format!("{queue:?}, {leader:?} in {epoch:?}: {what}")),
+            Err(what) => self.fail(|| what.at(format!("{queue:?}, {leader:?} in {epoch:?}"))),
         }
     }
 
@@ -349,7 +353,7 @@ impl Oracle {
                 facts.histories.push(history);
                 facts.partings.push(parting);
             }
-            Err(what) => self.fail(|| format!("{queue:?}: what is left after a takeover: {what}")),
+            Err(what) => self.fail(|| what.at(format!("{queue:?}: what is left after a takeover"))),
         }
     }
 
@@ -364,15 +368,26 @@ impl Oracle {
         self.queue(queue).leases.elected(epoch, now);
     }
 
+    /// An entry node has sent a message to the leader of this epoch.
+    pub(crate) fn addressed(&mut self, queue: QueueId, epoch: Epoch, from: NodeId) {
+        self.queue(queue).leases.claimants.insert((epoch, from));
+    }
+
     /// A leader has sent a message to an entry node (promise 4). A deposed leader may do that, because the
     /// entry node drops the message.
     pub(crate) fn sent(&mut self, queue: QueueId, (epoch, now): (Epoch, u64), by: Process, to: NodeId, offset: u64) {
         let facts = self.queue(queue);
         facts.leases.sent(offset, to, (epoch, now));
+        let has_claimed = to == by.node || facts.leases.claimants.contains(&(epoch, to));
         let settled = facts.history(epoch).settled.get(&offset).is_some_and(|settled| settled.epoch <= epoch);
-        self.check(!settled, || format!("{queue:?}: {by:?} sent out {offset} after its settle was committed"));
+        self.check(has_claimed, || {
+            violation!(UnclaimedDelivery, "{queue:?}: {by:?} in {epoch:?} sent {offset} to {to:?}")
+        });
+        self.check(!settled, || {
+            violation!(DeliveredAfterSettle, "{queue:?}: {by:?} sent out {offset} after its settle was committed")
+        });
         if let Some(what) = self.queue(queue).overtaking(epoch, offset) {
-            self.fail(|| format!("{queue:?}: {by:?} in {epoch:?}: {what}"));
+            self.fail(|| what.at(format!("{queue:?}: {by:?} in {epoch:?}")));
         }
     }
 
@@ -395,33 +410,44 @@ impl Oracle {
         let facts = self.queues.entry(queue).or_default();
         let mut wrong = None;
         if !facts.is(offset, id) {
-            wrong = Some(format!("message {id} was delivered as {offset} and nobody committed that"));
+            wrong = Some(violation!(
+                UncommittedDelivery,
+                "message {id} was delivered as {offset} and nobody committed that"
+            ));
         }
         let is_protected = facts.leases.is_protected(offset, to.since);
         match facts.leases.delivered(offset, to.process.node) {
             // In the same epoch it may be on its way while another holder's settle is committed.
             Ok(sent) if facts.now().settled.get(&offset).is_some_and(|settled| settled.epoch > sent) => {
-                wrong = Some(format!("{offset} of an old leader was delivered after its settle was committed"));
+                wrong = Some(violation!(
+                    DeliveredAfterSettle,
+                    "{offset} of an old leader was delivered after its settle was committed"
+                ));
             }
             Ok(_) => {}
             Err(what) => wrong = Some(what),
         }
         if !facts.delivered.insert(offset) && !redelivered {
-            wrong = Some(format!("{offset} was delivered twice, and the second time it was not said"));
+            wrong = Some(violation!(
+                UnmarkedRedelivery,
+                "{offset} was delivered twice, and the second time it was not said"
+            ));
         }
         if let Some(holder) = facts.held.get(&offset)
             && alive(holder.process)
             && (is_protected || !excused(&self.excused, holder))
         {
-            wrong = Some(format!("{offset} went to {to:?} while {holder:?} has it, whose node is well"));
+            wrong =
+                Some(violation!(DoubleDelivery, "{offset} went to {to:?} while {holder:?} has it, whose node is well"));
         }
         facts.held.insert(offset, to);
         wrong = facts.overlap(offset).or(wrong);
         if let Some(handed) = facts.sites.handed.get(&offset).filter(|handed| Some(handed.site) != to.site) {
-            wrong = Some(format!("{offset} went to {to:?} and may be at another site: {handed:?}"));
+            wrong =
+                Some(violation!(ReservationBroken, "{offset} went to {to:?} and may be at another site: {handed:?}"));
         }
-        if facts.rules.kind == Kind::Delayed {
-            wrong = Some(format!("{offset} was delivered, and is only to move on"));
+        if facts.rules.kind == QueueKind::Delayed {
+            wrong = Some(violation!(RuleBroken, "{offset} was delivered, and is only to move on"));
         }
         // It may have been on its way to a node that slept repeatedly, or have waited for the
         // link of its site.
@@ -429,14 +455,14 @@ impl Oracle {
             && let Some(due) = facts.known(offset).and_then(Known::due)
             && due + 8_000 < to.wall()
         {
-            wrong = Some(format!("{offset} was delivered long after its time, {due} at {}", to.wall()));
+            wrong = Some(violation!(RuleBroken, "{offset} was delivered long after its time, {due} at {}", to.wall()));
         }
         match published(&mut self.published, id) {
             Some(published) if published.queue == queue => published.delivered = true,
-            _ => wrong = Some(format!("message {id} was never published here")),
+            _ => wrong = Some(violation!(UncommittedDelivery, "message {id} was never published here")),
         }
         if let Some(what) = wrong {
-            self.fail(|| format!("{queue:?}: {what}"));
+            self.fail(|| what.at(format!("{queue:?}")));
         }
     }
 
@@ -456,7 +482,7 @@ impl Oracle {
             facts.sites.keep(&facts.histories[facts.partings.len()].reserved);
         }
         if let Some(what) = wrong {
-            self.fail(|| format!("{queue:?}: {what}"));
+            self.fail(|| what.at(format!("{queue:?}")));
         }
     }
 
@@ -477,7 +503,7 @@ impl Oracle {
         let missing = facts.partings.iter().any(|parting| parting.may_miss(offset));
         let gone = gone || missing || before.iter().any(done);
         if let Some(what) = facts.sites.arrived(site, offset, to, gone) {
-            self.fail(|| format!("{queue:?}: {what}"));
+            self.fail(|| what.at(format!("{queue:?}")));
         }
     }
 
@@ -510,7 +536,7 @@ impl Oracle {
             for (parting, before) in facts.partings.iter().zip(&facts.histories) {
                 match parting.lost(before) {
                     Ok(lost) => missing.extend(lost.iter().filter_map(|offset| Some(before.messages.get(offset)?.id))),
-                    Err(what) => wrong.push(format!("{queue:?}: {what}")),
+                    Err(what) => wrong.push(what.at(format!("{queue:?}"))),
                 }
             }
         }
@@ -525,7 +551,7 @@ impl Oracle {
             let by_rule = |history: &History| {
                 let settled = history.offsets.get(&id).and_then(|offset| history.settled.get(offset));
                 settled.is_some_and(|settled| {
-                    matches!(facts.rules.kind, Kind::Stream { .. })
+                    matches!(facts.rules.kind, QueueKind::Stream { .. })
                         || !matches!(settled.reason, SettleReason::Acked | SettleReason::Rejected)
                 })
             };
@@ -533,7 +559,7 @@ impl Oracle {
             let passed = |offset: &u64| {
                 let epoch = now.messages.get(offset).map(|known| known.epoch).unwrap_or_default();
                 let mut partings = facts.partings.iter();
-                matches!(facts.rules.kind, Kind::Stream { .. })
+                matches!(facts.rules.kind, QueueKind::Stream { .. })
                     && partings.any(|parting| parting.brought_back(*offset, epoch))
             };
             let left = match now.offsets.get(&id) {
@@ -545,7 +571,8 @@ impl Oracle {
             if !published.delivered && !facts.purged && !left && !deleted.contains(&queue) {
                 let offset = facts.histories.iter().rev().find_map(|history| history.offsets.get(&id));
                 let settled = offset.and_then(|offset| now.settled.get(offset));
-                wrong.push(format!(
+                wrong.push(violation!(
+                    MessageLost,
                     "{queue:?}: message {id} was confirmed and is lost, which was at {offset:?}, now {settled:?}"
                 ));
             }
@@ -556,7 +583,11 @@ impl Oracle {
                 let Some(Some(published)) = self.published.get(known.id as usize) else { continue };
                 let before = last.insert(published.session, published.sequence).unwrap_or(0);
                 if published.sequence <= before {
-                    wrong.push(format!("{queue:?}: {offset} is out of order: {} after {before}", published.sequence));
+                    wrong.push(violation!(
+                        OutOfOrder,
+                        "{queue:?}: {offset} is out of order: {} after {before}",
+                        published.sequence
+                    ));
                 }
             }
         }

@@ -31,6 +31,10 @@ impl Rng {
         self.below(100) < chance
     }
 
+    pub(crate) fn one_of<T: Copy, const N: usize>(&mut self, from: [T; N]) -> T {
+        from[self.below(N as u64) as usize]
+    }
+
     pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
         from.get(self.below(from.len() as u64) as usize).copied()
     }

@@ -1,8 +1,6 @@
 //! Random rules for queues, messages that suit them, and what the rules allow to happen to a
 //! message.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_message::{GROUP_HEADER, GroupKey, Message};
@@ -14,12 +12,12 @@ use crate::rng::Rng;
 const TENANT: &str = "tenant";
 
 /// Random rules for a queue: often none, otherwise a few at once.
-pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
+pub(crate) fn any(rng: &mut Rng) -> Rules {
     if rng.percent(40) {
-        return Arc::default();
+        return Rules::default();
     }
     if rng.percent(15) {
-        return Arc::new(Rules { kind: Kind::Delayed, format_3: true, ..Rules::default() });
+        return Rules { kind: Kind::Delayed, format_3: true, ..Rules::default() };
     }
     let mut rules = Rules { format_3: true, ..Rules::default() };
     if rng.percent(40) {
@@ -50,16 +48,16 @@ pub(crate) fn any(rng: &mut Rng) -> Arc<Rules> {
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });
     }
-    Arc::new(rules)
+    rules
 }
 
 /// The same rules, for an ordinary queue with message groups.
-pub(crate) fn with_groups(rules: Arc<Rules>, rng: &mut Rng) -> Arc<Rules> {
+pub(crate) fn with_groups(rules: Rules, rng: &mut Rng) -> Rules {
     if rules.kind != Kind::Queue {
         return rules;
     }
     let key = if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) };
-    Arc::new(Rules { groups: Some(key), format_3: true, ..Rules::clone(&rules) })
+    Rules { groups: Some(key), format_3: true, ..rules }
 }
 
 /// The header that names the group of a message, if the queue has groups.

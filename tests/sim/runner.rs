@@ -1,18 +1,18 @@
 //! Runs many seeds in parallel, for a given number or time, and finds the shortest failing
 //! history of one that fails.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::world::{Mutation, World};
+use crate::generator::{Family, generate};
+use crate::history::History;
+use crate::violation::Violation;
+use crate::world::World;
 
 /// How often progress is printed.
 const PROGRESS: Duration = Duration::from_secs(10);
-/// The most histories that are tried to find a short one.
-const TRIES: usize = 400;
 
 /// The default number of seeds. In that many, everything that is counted must occur.
 const ENOUGH: u64 = 500;
@@ -21,8 +21,9 @@ const ENOUGH: u64 = 500;
 type Count = (&'static str, fn(&World) -> u64);
 
 /// Counts that show that the seeds really test something.
-const SEEN: [Count; 13] = [
-    ("turns", |world| world.turns),
+const SEEN: [Count; 20] = [
+    ("runs cut short", |world| world.counts.is_cut_short.into()),
+    ("turns", |world| world.counts.turns),
     ("confirms", |world| world.oracle.confirms),
     ("deliveries", |world| world.oracle.deliveries),
     ("of them redelivered", |world| world.oracle.redeliveries),
@@ -35,102 +36,39 @@ const SEEN: [Count; 13] = [
     ("leaders that may have lacked something", |world| world.oracle.takeovers),
     ("copies back that lacked nothing then", |world| world.oracle.witnessed),
     ("messages missing then", |world| world.oracle.missing),
+    ("restarts from a stored catalog", |world| world.counts.restarts),
+    ("replicas moved", |world| world.counts.retired),
+    ("rebuilds on other nodes", |world| world.counts.evacuations),
+    ("corrupt entries", |world| world.counts.corruptions),
+    ("lost tails", |world| world.counts.lost_tails),
+    ("runs with a restart, a move and damage", |World { counts, .. }| {
+        u64::from(counts.restarts > 0 && counts.retired > 0 && counts.corruptions + counts.lost_tails > 0)
+    }),
 ];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
-/// One history, which is fully determined by these fields.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Case {
-    pub(crate) seed: u64,
-    pub(crate) mutation: Option<Mutation>,
-    /// The numbers of faults that are left out.
-    pub(crate) without: BTreeSet<u64>,
-    /// Entries are sealed without waiting. Some seeds failed before entries waited, and replay
-    /// only this way.
-    pub(crate) is_prompt: bool,
+/// Runs one history.
+pub(crate) fn play(history: &History) -> Result<World, Violation> {
+    let mut world = World::new(history);
+    world.run();
+    if std::env::var_os("WARREN_TRACE").is_some() {
+        world.note_shards();
+        world.trace().for_each(|line| println!("{line}"));
+    }
+    match world.oracle.violation.take() {
+        Some(violation) => Err(violation.at(format!("at {} µs", world.now))),
+        None => Ok(world),
+    }
 }
 
-impl Case {
-    pub(crate) fn of(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
-    }
-
-    /// Whether the policies in it may lose messages (§6.3), as in a quarter of all seeds.
-    pub(crate) fn is_lossy(&self) -> bool {
-        self.seed % 4 == 3
-    }
-
-    /// Whether that is because confirms only mean that all in-sync replicas have received a
-    /// message (§5.7), as in a fifth of those seeds.
-    pub(crate) fn is_memory(&self) -> bool {
-        self.seed % 20 == 7
-    }
-
-    /// Runs the history. The error says what went wrong.
-    pub(crate) fn run(&self) -> Result<World, String> {
-        let mut world = World::new(self);
-        world.run();
-        if std::env::var_os("WARREN_TRACE").is_some() {
-            world.note_shards();
-            world.trace().for_each(|line| println!("{line}"));
-        }
-        match world.oracle.violation.take() {
-            Some(what) => Err(format!("seed {}, at {} µs: {what}\n{:?}", self.seed, world.now, world.rules())),
-            None => Ok(world),
-        }
-    }
-
-    fn fails(&self) -> bool {
-        let mut world = World::new(self);
-        world.run();
-        world.oracle.violation.is_some()
-    }
-
-    /// How many faults occur in the history.
-    pub(crate) fn faults(&self) -> u64 {
-        let mut world = World::new(self);
-        world.run();
-        world.faults
-    }
-
-    /// The same history with as few faults as could be found to still fail.
-    pub(crate) fn shrunk(&self) -> Self {
-        let mut kept: Vec<u64> = (0..self.faults()).collect();
-        let (mut shortest, mut tries) = (self.clone(), 0);
-        let mut size = kept.len().div_ceil(2);
-        while size > 0 && tries < TRIES {
-            let (mut at, before) = (0, kept.len());
-            while at < kept.len() && tries < TRIES {
-                tries += 1;
-                let end = (at + size).min(kept.len());
-                let mut shorter = shortest.clone();
-                shorter.without.extend(&kept[at..end]);
-                if shorter.fails() {
-                    shortest = shorter;
-                    kept.drain(at..end);
-                } else {
-                    at = end;
-                }
-            }
-            // Once a later fault is left out, an earlier one may be needless, too.
-            if size > 1 || kept.len() == before {
-                size /= 2;
-            }
-        }
-        shortest
-    }
-
-    /// What happened, without the messages between the nodes.
-    fn timeline(&self) -> Vec<String> {
-        let mut world = World::telling(self);
-        world.run();
-        let mut lines: Vec<String> = world.trace().cloned().collect();
-        lines.extend(world.oracle.violation.take());
-        lines
-    }
+/// Prints the events of a history, without the messages between the nodes.
+pub(crate) fn print_events(history: &History) {
+    let mut world = World::telling(history);
+    world.run();
+    world.trace().for_each(|line| println!("{line}"));
 }
 
 /// The seeds that the environment asks for.
@@ -192,7 +130,7 @@ impl Seeds {
 pub(crate) fn run() -> Vec<String> {
     let (ran, totals) = (AtomicU64::new(0), SEEN.map(|_| AtomicU64::new(0)));
     let failures = Seeds::from_environment(ENOUGH).run(|seed| {
-        let world = Case::of(seed).run()?;
+        let world = play(&generate(seed, Family::of(seed))).map_err(|violation| format!("seed {seed}, {violation}"))?;
         ran.fetch_add(1, Ordering::Relaxed);
         for (total, (_, seen)) in totals.iter().zip(SEEN) {
             total.fetch_add(seen(&world), Ordering::Relaxed);
@@ -202,7 +140,8 @@ pub(crate) fn run() -> Vec<String> {
     let (ran, totals) = (ran.into_inner(), totals.map(AtomicU64::into_inner));
     let seen: Vec<String> = SEEN.iter().zip(totals).map(|((what, _), total)| format!("{total} {what}")).collect();
     println!("{}", seen.join(", "));
-    let nothing = SEEN.iter().zip(totals).find(|(_, total)| *total == 0);
+    assert!(ran < ENOUGH || totals[0] < ran / 5, "{} of {ran} runs were cut short", totals[0]);
+    let nothing = SEEN.iter().zip(totals).skip(1).find(|(_, total)| *total == 0);
     assert!(ran < ENOUGH || !failures.is_empty() || nothing.is_none(), "in {ran} seeds there were no {nothing:?}");
     failures
 }
@@ -211,7 +150,14 @@ pub(crate) fn run() -> Vec<String> {
 pub(crate) fn tell(failure: &str) {
     let seed = failure.strip_prefix("seed ").and_then(|rest| rest.split(',').next()).and_then(|n| n.parse().ok());
     let Some(seed) = seed else { return };
-    let shortest = Case::of(seed).shrunk();
-    println!("the shortest history of seed {seed} that was found, without {} of its faults:", shortest.without.len());
-    shortest.timeline().iter().for_each(|line| println!("{line}"));
+    let history = generate(seed, Family::of(seed));
+    let kind = |history: &History| {
+        // A history without one of its nodes is invalid, and panics.
+        catch_unwind(|| play(history).err()).ok().flatten().map(|violation| violation.kind)
+    };
+    let original = kind(&history);
+    let shortest = warren_history::shrink(history, |smaller| (kind(&smaller) == original).then_some(smaller));
+    print_events(&shortest);
+    println!("the shortest history of seed {seed}; replay it with WARREN_HISTORY=FILE");
+    println!("{}", warren_history::to_text(&shortest));
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
+use warren_history::violation;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::reserved::Reservation;
@@ -14,6 +15,7 @@ use warren_shard::step::{Local, ToChannel};
 use crate::clients::Wants;
 use crate::oracle::{Holder, Oracle};
 use crate::rng::Rng;
+use crate::violation::{Kind, Violation};
 
 /// The other sites.
 pub(crate) const SITES: [&str; 2] = ["rome", "oslo"];
@@ -47,11 +49,6 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(site: &'static str, prefetch: u32) -> Self {
         Self { site, prefetch, ..Self::default() }
-    }
-
-    /// A link of a random site.
-    pub(crate) fn any(rng: &mut Rng) -> Self {
-        Self::new(rng.pick(&SITES).unwrap_or_default(), rng.pick(&[1, 3, 10]).unwrap_or(1))
     }
 
     /// Whether it belongs to this site and is connected.
@@ -152,7 +149,12 @@ impl Link {
                     wants.push((queue, Local::Return(vec![offset])));
                     return true;
                 }
-                let Some(reservation) = reservation else { return false };
+                let Some(reservation) = reservation else {
+                    oracle.fail(|| {
+                        violation!(ReservationBroken, "{queue:?}: a link received {offset} without a reservation")
+                    });
+                    return true;
+                };
                 let holder = Holder { site: Some(self.site), ..holder };
                 oracle.delivered(queue, offset.0, redelivered, &message, holder, alive);
                 oracle.handed(queue, self.site, offset.0, reservation);
@@ -206,21 +208,30 @@ pub(crate) struct Sites {
 
 impl Sites {
     /// A link was given a message. Returns what is wrong with that.
-    pub(crate) fn handed(&mut self, site: &'static str, offset: u64, to: Reservation) -> Option<String> {
+    pub(crate) fn handed(&mut self, site: &'static str, offset: u64, to: Reservation) -> Option<Violation> {
         let new = Handed { site, number: to.number, times: 0, given_up: false };
         let handed = self.handed.entry(offset).or_insert(new);
         handed.times += 1;
         handed.given_up = self.lost.contains(site);
         let before = self.numbers.insert((site, to.number), offset);
         if handed.number != to.number || before.is_some_and(|other| other != offset) || to.floor > to.number {
-            return Some(format!("{offset} is {to:?} of {site}, and was {handed:?}; the number was {before:?}'s"));
+            return Some(violation!(
+                ReservationBroken,
+                "{offset} is {to:?} of {site}, and was {handed:?}; the number was {before:?}'s"
+            ));
         }
         None
     }
 
     /// A link published the message at its site, which knows by the number whether it has the
     /// message or needs it no more. Returns what is wrong with the result.
-    pub(crate) fn arrived(&mut self, site: &'static str, offset: u64, to: Reservation, gone: bool) -> Option<String> {
+    pub(crate) fn arrived(
+        &mut self,
+        site: &'static str,
+        offset: u64,
+        to: Reservation,
+        gone: bool,
+    ) -> Option<Violation> {
         let (floor, taken) = self.taken.entry(site).or_default();
         *floor = to.floor.max(*floor);
         *taken = taken.split_off(floor);
@@ -228,10 +239,10 @@ impl Sites {
         let kept = self.kept.entry(site).or_default();
         match (known, kept.insert(offset)) {
             (true, true) if !gone => {
-                Some(format!("{offset}, {to:?}, is taken for known at {site}, and was never there"))
+                Some(violation!(WrongAtSite, "{offset}, {to:?}, is taken for known at {site}, and was never there"))
             }
             (false, false) if !self.renumbered.contains(&offset) => {
-                Some(format!("{offset}, {to:?}, is kept twice at {site}"))
+                Some(violation!(WrongAtSite, "{offset}, {to:?}, is kept twice at {site}"))
             }
             _ => None,
         }

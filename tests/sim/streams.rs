@@ -1,10 +1,9 @@
 //! Readers of streams. Each gets everything from where it begins, whoever leads, and the oracle
 //! checks that nothing is missing, duplicated or out of order (§6.8).
 
-use std::sync::Arc;
-
+use warren_history::violation;
 use warren_message::Message;
-use warren_queue::{Kind, Rules};
+use warren_queue::Rules;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::{Local, ToChannel};
@@ -12,6 +11,7 @@ use warren_shard::step::{Local, ToChannel};
 use crate::clients::Wants;
 use crate::oracle::Oracle;
 use crate::rng::Rng;
+use crate::violation::Kind;
 
 /// A consumer of a stream.
 #[derive(Debug)]
@@ -30,12 +30,6 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(prefetch: u32, from: ReadFrom) -> Self {
         Self { prefetch, from, number: None, numbers: 0, unwritten: 0, unacked: 0, next: None }
-    }
-
-    /// A reader that begins at a random place.
-    pub(crate) fn any(rng: &mut Rng) -> Self {
-        let prefetch = rng.pick(&[1, 2, 5, 20]).unwrap_or(1);
-        Self::new(prefetch, anywhere(rng))
     }
 
     /// Whether it has read everything below `end`, as far as it is going to.
@@ -103,7 +97,8 @@ impl Reader {
                     self.unacked += messages.len() as u32;
                     let prefetch = self.prefetch;
                     if self.unacked > prefetch {
-                        oracle.fail(|| format!("{queue:?}: a reader of {prefetch} has {}", self.unacked));
+                        oracle
+                            .fail(|| violation!(WrongReply, "{queue:?}: a reader of {prefetch} has {}", self.unacked));
                     }
                 }
                 true
@@ -138,13 +133,13 @@ impl Reader {
 }
 
 /// Random rules for a stream, with or without retention limits.
-pub(crate) fn rules(rng: &mut Rng) -> Arc<Rules> {
+pub(crate) fn rules(rng: &mut Rng) -> Rules {
     let max_age = rng.pick(&[None, None, Some(500), Some(2_000)]).flatten();
     let max_bytes = rng.pick(&[None, None, Some(500), Some(5_000)]).flatten();
-    Arc::new(Rules { kind: Kind::Stream { max_age }, max_bytes, ..Rules::default() })
+    Rules { kind: warren_queue::Kind::Stream { max_age }, max_bytes, ..Rules::default() }
 }
 
-fn anywhere(rng: &mut Rng) -> ReadFrom {
+pub(crate) fn anywhere(rng: &mut Rng) -> ReadFrom {
     let offset = Offset(rng.below(100));
     let time = 1_700_000_000_000 + rng.below(5_000);
     rng.pick(&[ReadFrom::First, ReadFrom::Last, ReadFrom::Next, ReadFrom::Offset(offset), ReadFrom::Time(time)])

@@ -1,11 +1,14 @@
 //! A cluster in one thread: the real shards, catalog and controller, with a model of network,
 //! disks, clocks and Raft around them. Everything that happens is an event in one queue, ordered
-//! by time. All randomness comes from the seed.
+//! by time. The history determines everything.
 
+mod boot;
+mod damage;
 mod drain;
 mod faults;
 mod links;
 mod membership;
+mod operator;
 mod setup;
 mod sites;
 mod turns;
@@ -19,31 +22,38 @@ use warren_replication::types::{Epoch, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Effects, Input, Local};
 use warren_shard::{Settings, Shard};
 
+use self::boot::Starting;
+use self::damage::Shortened;
 use self::sites::Lost;
 use crate::catalog::Catalog;
 use crate::clients::{Client, Kind};
 use crate::disk::Disk;
+use crate::history::{Fault, History};
 use crate::net::Net;
 use crate::oracle::Oracle;
 use crate::rng::Rng;
-use crate::runner::Case;
 use crate::sites::Reach;
 
 const MS: u64 = 1_000;
 
-/// A rule of the shards' surroundings that is broken, to show that it is noticed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutation {
-    /// The driver reports a write as durable before it is.
-    PersistedTooEarly,
-    /// A new leader does not wait for its predecessor's lease.
-    NoLeaseWait,
-    /// A new leader does not wait for claims.
-    NoGrace,
-    /// Nobody checks whether the lease is still valid.
-    IgnoreLease,
-    /// A link loses a message and nobody notices.
-    SilentLoss,
+fn index(node: NodeId) -> usize {
+    node.0 as usize - 1
+}
+
+/// Counts what happened in a run, to check that the histories reach it.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) turns: u64,
+    /// Starts of nodes that had a catalog on their disk.
+    pub(crate) restarts: u64,
+    /// Replicas that a move has retired.
+    pub(crate) retired: u64,
+    /// Moves away from nodes that stayed down.
+    pub(crate) evacuations: u64,
+    pub(crate) corruptions: u64,
+    pub(crate) lost_tails: u64,
+    /// Whether the run ended early, because its faults exceeded the guarantees.
+    pub(crate) is_cut_short: bool,
 }
 
 #[derive(Debug)]
@@ -101,11 +111,13 @@ enum Event {
         offsets: Vec<Offset>,
     },
     Boot,
+    /// A starting node applies the catalog up to its registration and beyond.
+    CatchUp,
+    Scrub,
     Controller,
-    Fault,
+    Fault(Fault),
     /// Puts back policies that were in force before.
     PutBack(Vec<Policy>),
-    Crash,
 }
 
 /// The time, the order within it, the node, the node's life, and the event's place.
@@ -142,12 +154,17 @@ struct Node {
     alive: bool,
     /// Whether the node belongs to the cluster, up or not.
     joined: bool,
+    starting: Option<Starting>,
     up: Option<Up>,
     disk: Disk,
+    /// How much of the catalog its last process had applied, and so has on disk.
+    stored: usize,
     clock: (u64, u64),
     /// How far its wall clock is ahead, in milliseconds.
     skew: u64,
     frozen_until: u64,
+    /// For how long it freezes after its next turn that serves a client.
+    freezes_after_turn: Option<u64>,
     slow_disk_until: u64,
     slow_catalog_until: u64,
     /// Nodes that it wrongly takes for dead.
@@ -165,7 +182,7 @@ impl Node {
     }
 }
 
-/// The simulated world of one seed.
+/// The simulated world of one history.
 pub(crate) struct World {
     pub(crate) rng: Rng,
     pub(crate) now: u64,
@@ -181,21 +198,17 @@ pub(crate) struct World {
     clients: Vec<Option<Client>>,
     pub(crate) oracle: Oracle,
     settings: Settings,
-    mutation: Option<Mutation>,
     calm: bool,
-    /// How long a node must be unreachable to count as dead.
-    detect: u64,
-    faults_until: u64,
-    /// How many faults there were, including those left out.
-    pub(crate) faults: u64,
+    /// See [`History::is_lossy`] and [`History::is_memory`].
+    is_lossy: bool,
+    is_memory: bool,
+    shortened: Option<Shortened>,
     /// Sites that are lost, or that some nodes still take for lost.
     lost: BTreeMap<&'static str, Lost>,
     /// The policies that were in force before the last change.
     before: Option<Vec<Policy>>,
-    case: Case,
-    pub(crate) turns: u64,
-    /// Planned handovers that took place.
-    pub(crate) handovers: u64,
+    history: History,
+    pub(crate) counts: Counts,
     trace: VecDeque<String>,
     /// Whether every message is noted.
     tracing: bool,
@@ -204,27 +217,6 @@ pub(crate) struct World {
 }
 
 impl World {
-    fn declare(&mut self) {
-        self.change_policy();
-        let live: Vec<Process> = self.nodes.iter().filter_map(|node| Some(node.up.as_ref()?.process)).collect();
-        for queue in 1..=self.rng.between(1, 3) {
-            let Some(by) = self.rng.pick(&live) else { return };
-            if let Err(why) = self.catalog.declare(QueueId(queue), by, live.clone()) {
-                self.oracle.fail(|| format!("queue {queue} is not declared: {}", why.text()));
-            }
-        }
-        self.catalog_changed();
-    }
-
-    /// Changes policies, so that queues may have to move, or have other rules, while they serve
-    /// (§6.6).
-    fn change_policy(&mut self) {
-        let joined = self.nodes.iter().enumerate().filter(|(_, node)| node.joined);
-        let nodes: Vec<NodeId> = joined.map(|(index, _)| NodeId(index as u64 + 1)).collect();
-        let policy = self.catalog.any_policy(&nodes, &mut self.rng);
-        self.commit(&policy);
-    }
-
     fn note(&mut self, what: impl FnOnce() -> String) {
         if self.tracing || self.telling {
             let line = format!("{:>9} {}", self.now, what());
@@ -233,11 +225,6 @@ impl World {
                 self.trace.pop_front();
             }
         }
-    }
-
-    /// The rules of each queue.
-    pub(crate) fn rules(&self) -> Vec<String> {
-        self.catalog.rules.iter().map(|(queue, rules)| format!("{queue:?}: {rules:?}")).collect()
     }
 
     /// Notes the state of every shard.
@@ -275,6 +262,7 @@ impl World {
 
     /// Runs faults, then a calm time until everything is drained, or until something is wrong.
     pub(crate) fn run(&mut self) {
+        let faults_until = self.history.duration * MS;
         let mut drain_until = u64::MAX;
         let mut delivered = 0;
         let mut look_at = 0;
@@ -282,7 +270,7 @@ impl World {
             let Some(event) = self.events[slot].take() else { continue };
             self.free.push(slot);
             self.now = time;
-            if !self.calm && time >= self.faults_until {
+            if !self.calm && time >= faults_until {
                 self.end_of_faults();
                 drain_until = time + 30_000 * MS;
             }
@@ -290,16 +278,20 @@ impl World {
             if self.oracle.violation.is_some() {
                 return;
             }
+            if self.is_beyond_guarantees() {
+                self.counts.is_cut_short = true;
+                return;
+            }
             if self.calm && self.now >= look_at {
                 look_at = self.now + 100 * MS;
                 let Err(why) = self.is_drained() else { break };
                 // A long queue with one consumer that takes single messages may need long.
-                if self.oracle.deliveries != delivered && self.now < self.faults_until + 300_000 * MS {
+                if self.oracle.deliveries != delivered && self.now < faults_until + 300_000 * MS {
                     delivered = self.oracle.deliveries;
                     drain_until = self.now + 30_000 * MS;
                 }
                 if self.now > drain_until {
-                    self.oracle.fail(|| format!("faults are over, and yet {why}"));
+                    self.oracle.fail(|| why.at("after the last fault"));
                     return;
                 }
             }
@@ -312,9 +304,8 @@ impl World {
         match event {
             Event::Boot => self.boot(node),
             Event::Controller => self.control(),
-            Event::Fault => self.fault(),
-            Event::Crash if self.calm => {}
-            Event::Crash => self.crash(node),
+            Event::Fault(fault) => self.fault(fault),
+            Event::Scrub => self.scrub(node),
             Event::PutBack(policies) => {
                 self.commit(&self.catalog.applying(policies));
             }
@@ -347,6 +338,7 @@ impl World {
             Event::Arrive { from, from_node, session, messages } => {
                 self.arrive(node, from, from_node, session, messages)
             }
+            Event::CatchUp => self.catch_up(node),
             Event::Apply => self.apply(node),
             Event::Tick => self.tick(node),
             Event::Due => self.wake(node),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
 
 use super::State;
@@ -57,7 +58,7 @@ impl State {
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
         let has_notes = self.reads_format_3();
-        let drops_lost = self.drops_lost_witnesses();
+        let drops_lost = self.drops_lost_witnesses() && !mutation::on(Mutation::KeepLostWitness);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let before = Amended::from(&**queue);
         let current = queue.assignment.epoch;
@@ -77,7 +78,7 @@ impl State {
         // its damage report ends when it discards the rest, and its log is then shorter than it was.
         let lost = assignment.damaged.iter().filter(|(_, damage)| damage.lost && drops_lost);
         queue.witnesses.retain(|_, members| {
-            members.retain(|member| assignment.keeps(*member));
+            members.retain(|member| assignment.keeps(*member) || mutation::on(Mutation::KeepDroppedWitness));
             members.retain(|member| lost.clone().all(|(process, _)| process.member() != *member));
             !members.is_empty()
         });

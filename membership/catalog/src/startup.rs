@@ -4,6 +4,7 @@
 //! delete the moved replica. Every state that an earlier process acted on precedes this process's registration, so the
 //! node ignores all states before that.
 
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::Process;
 
 use crate::{Change, State};
@@ -36,6 +37,6 @@ impl Registration {
         }
         let node = state.node(self.process.node);
         let is_registered = node.is_some_and(|node| (node.process, node.nonce) == (self.process, self.nonce));
-        is_registered.then_some(Update::Reset)
+        (is_registered || mutation::on(Mutation::ActOnReplay)).then_some(Update::Reset)
     }
 }

@@ -127,7 +127,7 @@ impl Leader {
         // An earlier unclean leader may have ended before it marked this in its log.
         let said = state.log.last_unclean().epoch;
         let unclean = state.assignment.as_ref().is_some_and(|assignment| assignment.unclean > said);
-        if unclean {
+        if unclean && !mutation::on(Mutation::JoinBeforeMark) {
             // Other logs may be longer than this one. Their replicas are in sync only once they
             // have the entry that marks the unclean start.
             leader.takeover = leader.takeover.next();

@@ -70,6 +70,8 @@ rules! {
         IgnoreLag "§4.2" "commit further ahead of a trailing mirror than `max-lag` allows",
         NoGap "§6.3" "an unclean leader reuses offsets that missing messages may have had",
         UnmarkedStart "§6.3" "an unclean leader does not mark the start of its epoch",
+        JoinBeforeMark "§6.3" "propose mirrors that lack the first entry of an unclean leader",
+        WitnessAfterRebuild "§6.3" "a replica that an unclean leader has rebuilt reports what the election lost",
         CountAnyReturn "§3" "apply a return regardless of its delivery count",
         CompactUncommitted "§3" "remove message bodies before their settle is committed",
         CompactAboveCheckpoint "§3" "remove message bodies for settles that the checkpoint on disk lacks",
@@ -96,6 +98,18 @@ rules! {
         TakeBackReturned "§4.9" "end reservations when a link disconnects",
         ForgetGroups "§4.11" "a new leader ignores the groups of inherited messages",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
+        EndHeldSessions "§4.8" "end sessions while a new leader holds their publishes back",
+    }
+    /// Those of the code around the shards: the catalog, the startup sequence and the drivers.
+    NODE {
+        ActOnReplay "§5.6" "a starting node acts on the catalog states that it replays",
+        KeepDroppedWitness "§6.3" "a node that has dropped its replica reports what an unclean election lost",
+        KeepLostWitness "§6.3" "a replica that has lost entries reports what an unclean election lost",
+        PersistedTooEarly "§1" "the driver reports a write as durable before it is",
+        NoLeaseWait "§6.7" "a new leader does not wait for its predecessor's lease",
+        NoGrace "§6.8" "a new leader does not wait for claims",
+        IgnoreLease "§6.7" "serve clients without a lease",
+        SilentLoss "§6.8" "a link drops a message without breaking",
     }
     /// Those of the note of recipients, which have a model of their own.
     RECIPIENTS {
@@ -107,6 +121,7 @@ rules! {
         AcceptMisrouted "§6.11" "a partition accepts messages of groups that have moved",
         NackMisrouted "§6.11" "an entry node passes on the refusal of a leader that knows more partitions",
         ClearEarly "§6.11" "a partition reports that it is clear while it has messages of moved groups",
+        OvertakeDelivery "§6.11" "the report of a lowered share overtakes a delivery that waits for a lease",
     }
     /// Those of the shards that lose no message, so that only a comparison of two runs notices them.
     OBSERVABLE {
@@ -135,6 +150,19 @@ mod active {
         ACTIVE.with(|active| active.set(mutation));
     }
 
+    /// Calls a function while this rule is broken. A panic also restores the rule.
+    pub fn with<T>(mutation: Mutation, function: impl FnOnce() -> T) -> T {
+        struct Restore;
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                set(None);
+            }
+        }
+        let _restore = Restore;
+        set(Some(mutation));
+        function()
+    }
+
     /// Whether this rule is broken.
     #[must_use]
     pub fn on(mutation: Mutation) -> bool {
@@ -143,7 +171,7 @@ mod active {
 }
 
 #[cfg(any(test, feature = "mutations"))]
-pub use active::{on, set};
+pub use active::{on, set, with};
 
 /// Whether this rule is broken: never.
 #[must_use]

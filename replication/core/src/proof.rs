@@ -1,22 +1,104 @@
-//! Proves that the tests notice broken rules. Each rule of [`Mutation`] is broken alone, and the
-//! simulation, the model checker or a scenario has to fail. docs/PROOF.md contains the resulting
-//! table. `WARREN_PROOF=FILE` writes it (`make proof`), and `WARREN_RULE=name` tries a single rule.
+//! Mutation tests of the replicas. Each mutation has a stored history in `replication/core/histories`, which must cause
+//! one of the violations that are declared here. Mutations that the simulation cannot expose have a scenario instead.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::fmt::Write;
 
-use crate::model;
+use warren_history::{Proof, check_declarations, mutations, replace_table};
+
 use crate::mutation::{self, Mutation};
-use crate::scenarios;
-use crate::sim;
+use crate::sim::generator::{Family, generate};
+use crate::sim::violation::Kind;
+use crate::{model, scenarios, sim};
 
-/// The maximum number of simulation seeds tried for a rule.
-const SEEDS: u64 = 10_000;
+const HISTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/histories");
 
-/// The table in docs/PROOF.md is between these two lines.
-const BEGIN: &str = "<!-- rules: written by `make proof` -->\n\n";
-const END: &str = "\n<!-- end of rules -->";
+mutations! {
+    ConfirmBeforeSlowestMirror => LeaderLacksCommit,
+    CommitUnsynced => LeaderLacksCommit,
+    IgnoreMinInSync => LeaderLacksCommit,
+    ReportUnsynced => UnsyncedReport,
+    TrustFoundLog => UnsyncedReport,
+    KeepEligible => LeaderLacksCommit,
+    ChangeWithoutCompare => LeaderLacksCommit,
+    IgnoreBoot => TwoLeaders,
+    ShrinkAtOnce => LeaderLacksCommit,
+    AddLate => LeaderLacksCommit,
+    ForgetProposal => LeaderLacksCommit,
+    AddToIsrEarly => LeaderLacksCommit,
+    JoinBelowTakeover => LeaderLacksCommit,
+    ReuseOffset => OffsetReused,
+    ForgetTailSessions => Duplicate,
+    ForgetSessions => Duplicate,
+    IgnorePredecessor => FalseConfirm,
+    ForgetEpoch => EpochNotDurable,
+    AcceptOlderEpoch => EpochRegressed,
+    CountOldDurable => UncommittedApplied | LeaderLacksCommit,
+    SkipTruncation => UncommittedApplied,
+    KeepDivergedTail => DivergentDisk,
+    ReportBeforeTruncated => DivergentDisk,
+    TrustCommit => UncommittedApplied,
+    TruncateToCommit => LeaderLacksCommit,
+    TrustShortLeader => ConflictingCommit,
+    InstallInSync => MemberWiped,
+    InstallTwice => MemberWiped,
+    InstallWithoutSessions => WrongState,
+    VouchForDamaged => LeaderLacksCommit,
+    KeepUnsynced => LeaderLacksCommit,
+    CountReceived => UnsyncedReport,
+    CutHistory => Unreadable,
+    IgnoreLag => ExcessLoss,
+    NoGap => OffsetReused,
+    CountAnyReturn => WrongCount,
+    CompactUncommitted => BodyLost,
+    CompactAboveCheckpoint => BodyLost,
+    SettleTwice => SettledTwice,
+}
+
+/// The mutations that have only a scenario.
+const WITHOUT_HISTORY: &[Mutation] = &[
+    Mutation::LeadAgain,
+    Mutation::CountOldCopy,
+    Mutation::CountForeignEpoch,
+    Mutation::MakeRoomInSync,
+    Mutation::UnmarkedStart,
+    Mutation::JoinBeforeMark,
+    Mutation::WitnessAfterRebuild,
+];
+
+fn prove(rule: Mutation, expected: &[Kind]) {
+    let family = match rule {
+        Mutation::IgnoreLag | Mutation::NoGap => Family::Async,
+        Mutation::KeepUnsynced | Mutation::CountReceived => Family::Memory,
+        Mutation::TrustShortLeader => Family::LostTail,
+        _ => Family::Sync,
+    };
+    let proof = Proof {
+        directory: HISTORIES,
+        name: format!("{rule:?}"),
+        expected,
+        generate: &|seed| generate(seed, family),
+        mutated: &|history| mutation::with(rule, || sim::run(history)),
+        intact: &sim::run,
+    };
+    proof.check();
+}
+
+#[test]
+fn every_mutation_has_a_history_or_a_scenario() {
+    let required = Mutation::REPLICA.iter().copied().filter(|rule| !WITHOUT_HISTORY.contains(rule));
+    check_declarations(HISTORIES, EXPECTED, required);
+    assert!(WITHOUT_HISTORY.iter().all(|rule| scenario(*rule).is_some()));
+}
+
+#[test]
+fn scenarios_fail_under_their_mutations() {
+    for &rule in Mutation::REPLICA {
+        let Some((name, test)) = scenario(rule) else { continue };
+        assert!(std::panic::catch_unwind(|| mutation::with(rule, test)).is_err(), "{name} passes under {rule:?}");
+    }
+}
 
 /// The bounds of the models in which a violation is searched for, small ones first.
 const BOUNDS: [&str; 4] = [
@@ -47,18 +129,14 @@ fn scenario(rule: Mutation) -> Option<(&'static str, fn())> {
         Mutation::CountReceived => {
             named!(receiving::what_was_received_does_not_count_where_the_disk_is_asked_for)
         }
+        Mutation::TrustCommit => named!(mirroring::a_commit_index_is_believed_no_further_than_the_logs_match),
+        Mutation::JoinBelowTakeover => named!(leading::a_mirror_joins_only_with_all_inherited_entries),
+        Mutation::UnmarkedStart => named!(leading::an_unclean_leader_marks_its_first_entry),
+        Mutation::JoinBeforeMark => named!(leading::a_mirror_joins_an_unclean_leader_only_with_its_first_entry),
+        Mutation::WitnessAfterRebuild => named!(mirroring::a_rebuilt_replica_is_no_witness),
         Mutation::LeadAgain => named!(leading::a_leader_whose_disk_stalls_resigns_for_good),
         _ => None,
     }
-}
-
-/// Breaks the rule and runs its scenario. Returns the scenario's name if it fails.
-fn told(rule: Mutation) -> Option<String> {
-    let (name, test) = scenario(rule)?;
-    mutation::set(Some(rule));
-    let failed = std::panic::catch_unwind(test).is_err();
-    mutation::set(None);
-    failed.then(|| format!("`{name}`"))
 }
 
 /// Breaks the rule and runs the model checker. Returns how it finds a violation, if it does.
@@ -70,44 +148,18 @@ fn modelled(rule: Mutation) -> Option<String> {
     })
 }
 
-/// A rule is tested only if the tests fail when it is broken.
 #[test]
-fn broken_rules_are_noticed() {
-    let only = std::env::var("WARREN_RULE").ok();
-    let file = std::env::var("WARREN_PROOF").ok();
+#[ignore = "`make proof` runs it"]
+fn write_table() {
     let mut table =
-        "| Mutation | Section | Simulation | Model checker | Scenario |\n| --- | --- | --- | --- | --- |\n".to_owned();
-    let mut missed = Vec::new();
-    for rule in Mutation::REPLICA.iter().copied().filter(|rule| only.as_ref().is_none_or(|o| *o == format!("{rule:?}")))
-    {
+        "| Mutation | Section | Violation | Model checker | Scenario |\n| --- | --- | --- | --- | --- |\n".to_owned();
+    for &rule in Mutation::REPLICA {
         let (section, instead) = rule.about();
-        let told = told(rule);
-        // A rule with a scenario does not need the simulation, unless it was asked for or the table
-        // is written.
-        let seeds = if told.is_some() && only.is_none() && file.is_none() { 0 } else { SEEDS };
-        let simulated = sim::caught(rule, seeds).map(|(seed, what)| {
-            println!("{rule:?}: seed {seed}: {}", what.lines().next().unwrap_or_default());
-            format!("seed {seed}")
-        });
-        // The model checker takes longer. It runs for the table, and for rules that nothing else
-        // notices.
-        let unseen = simulated.is_none() && told.is_none();
-        let modelled = if unseen || file.is_some() { modelled(rule) } else { None };
-        if let Some(found) = &modelled {
-            println!("{rule:?}: {found}");
-        }
-        if unseen && modelled.is_none() {
-            missed.push(rule);
-        }
-        let dash = || "–".to_owned();
-        let [simulated, modelled, told] = [simulated, modelled, told].map(|found| found.unwrap_or_else(dash));
-        writeln!(table, "| `{rule:?}`: {instead} | {section} | {simulated} | {modelled} | {told} |").unwrap();
+        let kinds =
+            EXPECTED.iter().find(|(declared, _)| *declared == rule).map(|(_, kinds)| warren_history::list(kinds));
+        let scenario = scenario(rule).map(|(name, _)| format!("`{name}`"));
+        let [kinds, modelled, scenario] = [kinds, modelled(rule), scenario].map(|cell| cell.unwrap_or("–".to_owned()));
+        writeln!(table, "| `{rule:?}`: {instead} | {section} | {kinds} | {modelled} | {scenario} |").unwrap();
     }
-    if let Some(file) = file {
-        let page = std::fs::read_to_string(&file).unwrap_or_else(|_| [BEGIN, END].concat());
-        let (before, rest) = page.split_once(BEGIN).unwrap();
-        let (_, after) = rest.split_once(END).unwrap();
-        std::fs::write(file, [before, BEGIN, &table, END, after].concat()).unwrap();
-    }
-    assert!(missed.is_empty(), "unnoticed: {missed:?}");
+    replace_table("rules", &table);
 }

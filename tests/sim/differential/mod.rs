@@ -16,7 +16,7 @@ use std::fmt::Write;
 use warren_replication::mutation::{self, Mutation};
 
 use crate::runner::Seeds;
-use play::{Observation, play};
+use play::{Observation, Part, play};
 use program::Program;
 
 /// The number of programs unless the environment asks for another.
@@ -75,13 +75,27 @@ fn programs_cover_all_results() {
     }
 }
 
+/// The part of the first differing observation that a mutation must affect.
+fn expected(rule: Mutation) -> Part {
+    match rule {
+        Mutation::ForgetNotes => Part::Gauges,
+        Mutation::ForgetUsage => Part::Existence,
+        Mutation::ForgetStanding => Part::SoleConsumer,
+        Mutation::ForgetCounters => Part::Counters,
+        Mutation::ForgetTurns | Mutation::ForgetPurges | Mutation::RefuseEarly => Part::Clients,
+        _ => panic!("{rule:?} declares no effect"),
+    }
+}
+
 #[test]
 fn broken_rules_are_observable() {
     for &rule in Mutation::OBSERVABLE {
-        mutation::set(Some(rule));
-        let caught = (0..SEEDS).find(|seed| difference(&Program::of(*seed)).is_some());
-        mutation::set(None);
+        let part = expected(rule);
+        let exposes = |seed: &u64| {
+            difference(&Program::of(*seed)).is_some_and(|(_, calm, disturbed)| calm.differs_in(&disturbed, part))
+        };
+        let caught = mutation::with(rule, || (0..SEEDS).find(exposes));
         println!("{rule:?}: seed {caught:?}");
-        assert!(caught.is_some(), "{rule:?} was not noticed");
+        assert!(caught.is_some(), "{rule:?} never changes {part:?}");
     }
 }

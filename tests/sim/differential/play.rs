@@ -27,6 +27,35 @@ pub(super) struct Observation {
     has_counter_fallen: bool,
 }
 
+/// A part of an observation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    /// The deliveries and replies that clients receive.
+    Clients,
+    /// Whether the queue exists.
+    Existence,
+    /// The single active consumer.
+    SoleConsumer,
+    /// The numbers of ready, unacknowledged and deferred messages.
+    Gauges,
+    Counters,
+}
+
+impl Observation {
+    pub(super) fn differs_in(&self, other: &Self, part: Part) -> bool {
+        let both = self.statistics.as_ref().zip(other.statistics.as_ref());
+        match part {
+            Part::Clients => self.clients != other.clients,
+            Part::Existence => self.statistics.is_some() != other.statistics.is_some(),
+            Part::SoleConsumer => both.is_some_and(|(one, two)| one.sole_consumer != two.sole_consumer),
+            Part::Gauges => both.is_some_and(|(one, two)| {
+                (one.ready, one.unacked, one.deferred) != (two.ready, two.unacked, two.deferred)
+            }),
+            Part::Counters => both.is_some_and(|(one, two)| one.counters != two.counters),
+        }
+    }
+}
+
 /// The queue's gauges and counters.
 #[derive(Debug, PartialEq, Eq)]
 struct Statistics {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_queue::{Kind, Rules};
+use warren_history::violation;
+use warren_queue::Rules;
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::ranges::RangeSet;
@@ -13,6 +14,7 @@ use warren_replication::record::{self, Entry, Record};
 use warren_replication::types::Epoch;
 
 use crate::rules;
+use crate::violation::{Kind, Violation, malformed};
 
 /// A committed message.
 #[derive(Clone, Copy, Debug)]
@@ -122,17 +124,19 @@ impl History {
         epoch: Epoch,
         bytes: &Bytes,
         around: &Around<'_>,
-    ) -> Result<Done, String> {
+    ) -> Result<Done, Violation> {
         match self.entry(index) {
             Some((_, known)) if record::is_same(known, bytes) => return Ok(Done::default()),
-            Some(_) => return Err(format!("two entries were committed at {index}")),
-            None if index != self.log.len() as u64 + 1 => return Err(format!("{index} follows {}", self.log.len())),
+            Some(_) => return Err(violation!(ConflictingCommit, "two entries were committed at {index}")),
+            None if index != self.log.len() as u64 + 1 => {
+                return Err(violation!(ConflictingCommit, "{index} follows {}", self.log.len()));
+            }
             None => {}
         }
         if record::gone(bytes).is_ok_and(|gone| !gone.is_empty()) {
-            return Err(format!("{index} lost messages before anybody committed it"));
+            return Err(violation!(MessageLost, "{index} lost messages before anybody committed it"));
         }
-        let entry = Entry::decode(bytes).map_err(|error| error.to_string())?;
+        let entry = Entry::decode(bytes).map_err(malformed)?;
         self.publish(&entry, bytes, around.rules)?;
         let Done { mut settled, mut reclaimed } = Done::default();
         for record in &entry.records {
@@ -167,13 +171,13 @@ impl History {
         Ok(Done { settled, reclaimed })
     }
 
-    fn publish(&mut self, entry: &Entry, bytes: &Bytes, rules: &Rules) -> Result<(), String> {
+    fn publish(&mut self, entry: &Entry, bytes: &Bytes, rules: &Rules) -> Result<(), Violation> {
         self.live.insert(entry.offsets());
         if entry.messages == 0 {
             return Ok(());
         }
         let kept = kept(entry);
-        for (offset, message) in record::messages(bytes).map_err(|error| error.to_string())? {
+        for (offset, message) in record::messages(bytes).map_err(malformed)? {
             let id = super::id(&message);
             let (offset, time) = (offset.0, entry.time);
             // A message that was refused and only moves on does not count as taken.
@@ -181,26 +185,28 @@ impl History {
                 let window = rules.deduplicate.map_or(0, |known| known.window);
                 let before = self.values.insert(value, time);
                 if before.is_some_and(|before| time < before + window) {
-                    return Err(format!("{offset} has the value of another one, {value}"));
+                    return Err(violation!(Duplicate, "{offset} has the value of another one, {value}"));
                 }
             }
             let (epoch, wait) = (entry.position.epoch, rules::wait(rules, &message));
             self.messages.insert(offset, Known { id, epoch, time, wait, group: rules::group(rules, &message) });
             if let Some(other) = self.offsets.insert(id, offset) {
-                return Err(format!("message {id} is at {other} and at {offset}"));
+                return Err(violation!(Duplicate, "message {id} is at {other} and at {offset}"));
             }
         }
         Ok(())
     }
 
-    fn settle(&mut self, offset: u64, settled: Settled, time: u64, around: &Around<'_>) -> Result<(), String> {
+    fn settle(&mut self, offset: u64, settled: Settled, time: u64, around: &Around<'_>) -> Result<(), Violation> {
         self.settled.insert(offset, settled);
         self.reserved.remove(&offset);
-        let Some(known) = self.messages.get(&offset) else { return Err(format!("{offset} is live and no message")) };
+        let Some(known) = self.messages.get(&offset) else {
+            return Err(violation!(WrongState, "{offset} is live and no message"));
+        };
         let reason = settled.reason;
-        if let Kind::Stream { max_age } = around.rules.kind {
+        if let warren_queue::Kind::Stream { max_age } = around.rules.kind {
             return retained(known, around.rules, max_age, time, reason)
-                .map_err(|what| format!("{offset} of a stream left {what}"));
+                .map_err(|what| violation!(RuleBroken, "{offset} of a stream left {what}"));
         }
         let due = known.due();
         let good = rules::allow(around.rules, reason)
@@ -209,21 +215,27 @@ impl History {
                 SettleReason::DeadLettered => around.moved.contains(&offset),
                 _ => true,
             };
-        if good { Ok(()) } else { Err(format!("{offset}, due at {due:?}, left at {time} for {reason:?}")) }
+        if good {
+            Ok(())
+        } else {
+            Err(violation!(RuleBroken, "{offset}, due at {due:?}, left at {time} for {reason:?}"))
+        }
     }
 
     /// Whether a leader derives the same state (promise 4). An old leader that wakes up may not
     /// know the whole history, but it must be right about what it has applied.
-    pub(super) fn agrees_with(&self, queue_state: &QueueState) -> Result<(), String> {
+    pub(super) fn agrees_with(&self, queue_state: &QueueState) -> Result<(), Violation> {
         let applied = queue_state.applied().index.0;
         if applied == self.log.len() as u64 {
             let same = *queue_state.live() == self.live;
-            let differ = || format!("{:?} is live at {applied}, and should be {:?}", queue_state.live(), self.live);
+            let differ = || {
+                violation!(WrongState, "{:?} is live at {applied}, and should be {:?}", queue_state.live(), self.live)
+            };
             return if same { Ok(()) } else { Err(differ()) };
         }
         let settled = |offset: &u64| self.settled.get(offset).is_some_and(|settled| settled.index <= applied);
         match queue_state.live().iter().flatten().find(settled) {
-            Some(offset) => Err(format!("{offset}, {:?}, is live at {applied}", self.settled[&offset])),
+            Some(offset) => Err(violation!(WrongState, "{offset}, {:?}, is live at {applied}", self.settled[&offset])),
             None => Ok(()),
         }
     }

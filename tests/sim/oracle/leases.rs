@@ -1,8 +1,11 @@
 //! Checks that deliveries of different leaders, or to a node that was given up, stay apart (§6.7).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use warren_history::violation;
 use warren_replication::types::{Epoch, NodeId};
+
+use crate::violation::{Kind, Violation};
 
 /// The shortest real time that a wait for a lease takes on a fast clock, in microseconds.
 const LEASE: u64 = 600_000;
@@ -20,6 +23,8 @@ pub(super) struct Leases {
     lowest_sent: BTreeMap<Epoch, u64>,
     /// By offset: the sending that reached a client last.
     delivered: HashMap<u64, Sending>,
+    /// The entry nodes that have sent a message to the leader of each epoch.
+    pub(super) claimants: BTreeSet<(Epoch, NodeId)>,
 }
 
 impl Leases {
@@ -37,12 +42,12 @@ impl Leases {
     }
 
     /// Records a delivery to a client. Returns the epoch that sent it, or what is wrong with it.
-    pub(super) fn delivered(&mut self, offset: u64, to: NodeId) -> Result<Epoch, String> {
+    pub(super) fn delivered(&mut self, offset: u64, to: NodeId) -> Result<Epoch, Violation> {
         let sending = self.sent.get(&(offset, to)).copied().unwrap_or_default();
         self.delivered.insert(offset, sending);
         match self.lowest_sent.range(sending.0.next()..).find(|(_, lowest)| **lowest <= offset) {
             Some((later, lowest)) => {
-                Err(format!("{offset} of {:?} arrived after {later:?} had sent {lowest}", sending.0))
+                Err(violation!(StaleDelivery, "{offset} of {:?} arrived after {later:?} had sent {lowest}", sending.0))
             }
             None => Ok(sending.0),
         }

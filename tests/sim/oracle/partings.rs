@@ -3,11 +3,13 @@
 //! policy allows, and within what the catalog reports.
 
 use warren_catalog::Takeover;
+use warren_history::violation;
 use warren_replication::record::{self, Entry};
 use warren_replication::replica::Replica;
 use warren_replication::types::{Epoch, Lag};
 
 use super::history::{Around, History};
+use crate::violation::{Kind, Violation, malformed};
 
 /// Microseconds of tolerance: entries have times in milliseconds, and the leader's clock may run
 /// faster than others.
@@ -51,7 +53,7 @@ impl Parting {
     /// The new history: what the successor has of everything that was ever committed. That may be
     /// more than the last history had, if an earlier successor ended before it had written
     /// anything.
-    pub(super) fn history(&self, before: &[History], around: &Around<'_>) -> Result<History, String> {
+    pub(super) fn history(&self, before: &[History], around: &Around<'_>) -> Result<History, Violation> {
         let mut history = History::default();
         history.since = self.takeover.epoch;
         for index in 1.. {
@@ -68,13 +70,13 @@ impl Parting {
 
     /// The messages that were committed before and are missing from here on, including those that
     /// the former leader went on to commit.
-    pub(super) fn lost(&self, before: &History) -> Result<Vec<u64>, String> {
+    pub(super) fn lost(&self, before: &History) -> Result<Vec<u64>, Violation> {
         let Takeover { epoch, kept, at_most, .. } = &self.takeover;
         let mut lost = Vec::new();
         let mut cost = Lag::default();
         let mut began = None;
         for bytes in before.log() {
-            let entry = Entry::decode(bytes).map_err(|error| error.to_string())?;
+            let entry = Entry::decode(bytes).map_err(malformed)?;
             if self.successor.holds(entry.position) {
                 continue;
             }
@@ -83,7 +85,10 @@ impl Parting {
             cost.micros = (entry.time - *began.get_or_insert(entry.time)) * 1_000;
             if let Some(offset) = entry.offsets().find(|offset| *offset < kept.0 || *offset >= self.ended) {
                 let ended = self.ended;
-                return Err(format!("{offset} is missing in {epoch:?}, and only {kept} to {ended} are said to be"));
+                return Err(violation!(
+                    ExcessLoss,
+                    "{offset} is missing in {epoch:?}, and only {kept} to {ended} are said to be"
+                ));
             }
             lost.extend(entry.offsets());
         }
@@ -92,7 +97,7 @@ impl Parting {
                 || cost.bytes > most.bytes
                 || cost.micros > most.micros.saturating_add(most.micros / 50 + ROUNDING))
         {
-            return Err(format!("{cost:?} is missing in {epoch:?}, and at most {most:?} is said to be"));
+            return Err(violation!(ExcessLoss, "{cost:?} is missing in {epoch:?}, and at most {most:?} is said to be"));
         }
         Ok(lost)
     }
@@ -108,10 +113,10 @@ pub(super) fn given_out_again(
     partings: &[Parting],
     nth: usize,
     index: u64,
-) -> Result<Vec<u64>, String> {
+) -> Result<Vec<u64>, Violation> {
     let mut again = Vec::new();
     let Some((_, bytes)) = histories[nth].entry(index) else { return Ok(again) };
-    let offsets = record::offsets(bytes).map_err(|error| error.to_string())?;
+    let offsets = record::offsets(bytes).map_err(malformed)?;
     for (other, history) in histories.iter().enumerate().filter(|(other, _)| *other != nth) {
         if history.entry(index).is_some_and(|(_, known)| record::is_same(known, bytes)) {
             continue;
@@ -122,7 +127,7 @@ pub(super) fn given_out_again(
             let between = partings[earlier..later].iter().map(|parting| &parting.takeover);
             let mut explained = between.filter(|by| by.at_most.is_none() && *offset >= by.kept.0 && inherited(by));
             if explained.next().is_none() {
-                return Err(format!("{offset} is given out again, and was {known:?}"));
+                return Err(violation!(OffsetReused, "{offset} is given out again, and was {known:?}"));
             }
             again.push(*offset);
         }

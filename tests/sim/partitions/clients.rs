@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
+use warren_history::violation;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Confirm, Offset, Process, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
 
+use super::{Kind, Violation};
 use crate::cluster::{NODES, QUEUE, Requests};
 use crate::rng::Rng;
 
@@ -59,7 +61,7 @@ pub(super) struct Clients {
     /// The latest message that was delivered of each publisher and group.
     latest: BTreeMap<(Session, u64), usize>,
     crashed: BTreeSet<usize>,
-    failure: Option<String>,
+    failure: Option<Violation>,
 }
 
 impl Clients {
@@ -75,11 +77,11 @@ impl Clients {
         }
     }
 
-    pub(super) fn verdict(&mut self) -> Result<(), String> {
+    pub(super) fn verdict(&mut self) -> Result<(), Violation> {
         self.failure.take().map_or(Ok(()), Err)
     }
 
-    fn check(&mut self, holds: bool, failure: impl FnOnce(&Self) -> String) {
+    fn check(&mut self, holds: bool, failure: impl FnOnce(&Self) -> Violation) {
         if !holds && self.failure.is_none() {
             self.failure = Some(failure(self));
         }
@@ -189,21 +191,27 @@ impl Clients {
         let (id, Published { session, group, acknowledged_at, .. }) = (held.message, &self.messages[held.message]);
         let (session, group) = (*session, *group);
         let may_repeat = acknowledged_at.is_none_or(|node| self.crashed.contains(&node));
-        self.check(may_repeat, |_| format!("message {id} was delivered after its acknowledgement"));
+        self.check(may_repeat, |_| violation!(Redelivered, "message {id} was delivered after its acknowledgement"));
         let mut all_held = self.clients.iter().flat_map(|client| &client.held);
         let rival = all_held
             .find(|other| other.message == id || group.is_some() && self.messages[other.message].group == group);
         let rival = rival.copied();
-        self.check(rival.is_none(), |_| format!("{held:?} of group {group:?} was delivered while {rival:?} was held"));
+        self.check(rival.is_none(), |_| {
+            violation!(GroupOrder, "{held:?} of group {group:?} was delivered while {rival:?} was held")
+        });
         if let Some(group) = group {
             let latest = self.latest.insert((session, group), id).unwrap_or(id);
-            self.check(latest <= id, |_| format!("message {id} of group {group} was delivered after {latest}"));
+            self.check(latest <= id, |_| {
+                violation!(GroupOrder, "message {id} of group {group} was delivered after {latest}")
+            });
         }
         let client = &mut self.clients[index];
         client.held.push(held);
         if let Some((consumer, prefetch @ 1..)) = client.consumer {
             let holds = client.held.iter().filter(|held| held.consumer == Some(consumer)).count();
-            self.check(holds <= prefetch as usize, |_| format!("a consumer with prefetch {prefetch} holds {holds}"));
+            self.check(holds <= prefetch as usize, |_| {
+                violation!(PrefetchExceeded, "a consumer with prefetch {prefetch} holds {holds}")
+            });
         }
     }
 }
@@ -222,7 +230,7 @@ impl crate::cluster::Clients for Clients {
                 for id in sequences.filter_map(|sequence| client.unconfirmed.remove(&sequence)) {
                     self.messages[id].is_confirmed = true;
                 }
-                self.check(queue == QUEUE, |_| format!("a confirm names {queue:?}"));
+                self.check(queue == QUEUE, |_| violation!(WrongReply, "a confirm names {queue:?}"));
             }
             ToChannel::Consuming { consumer, attached: true } => client.is_attached |= is_own(consumer),
             ToChannel::Cancelled { consumer } => {
@@ -231,7 +239,7 @@ impl crate::cluster::Clients for Clients {
             }
             ToChannel::Deliver { queue, consumer, offset, message, .. } if is_own(consumer) => {
                 let is_attached = client.is_attached;
-                self.check(is_attached, |_| "a delivery preceded the consumer's confirmation".to_owned());
+                self.check(is_attached, |_| violation!(WrongReply, "a delivery preceded the consumer's confirmation"));
                 self.receive(
                     index,
                     Held { message: id_of(&message), partition: queue, offset, consumer: Some(consumer) },
@@ -248,7 +256,8 @@ impl crate::cluster::Clients for Clients {
                 }
             }
             ToChannel::Counted { request, .. } => client.request = client.request.filter(|own| *own != request),
-            other => self.check(false, |_| format!("client {index} got {other:?}")),
+            ToChannel::Refused(..) => self.check(false, |_| violation!(PublishRefused, "client {index} got {event:?}")),
+            other => self.check(false, |_| violation!(WrongReply, "client {index} got {other:?}")),
         }
         Vec::new()
     }

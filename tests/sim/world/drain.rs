@@ -1,12 +1,14 @@
 //! The end of a run: after the last fault, every queue must recover and drain.
 
+use warren_history::violation;
 use warren_queue_messages::ReadFrom;
 use warren_replication::replica::Replica;
 
 use super::{Event, MS, World};
-use crate::clients::{Client, Kind};
-use crate::sites::{Link, SITES};
-use crate::streams::Reader;
+use crate::clients::{self, Client};
+use crate::history::Role;
+use crate::sites::SITES;
+use crate::violation::{Kind, Violation};
 
 impl World {
     /// Adds one more consumer for each queue, on some node that is up.
@@ -18,64 +20,73 @@ impl World {
             }
             let Some(node) = self.rng.pick(&up) else { return };
             let Some(process) = self.nodes[node].up.as_ref().map(|up| up.process) else { return };
-            let index = self.clients.len();
-            let mut client = Client::drain(index, node, process, queue);
-            if self.catalog.is_stream(queue) {
-                client.kind = Kind::Reader(Reader::new(20, ReadFrom::First));
-            }
-            self.clients.push(Some(client));
-            self.at(10 * MS, node, Event::Client(index));
-            let sites = if self.catalog.is_stream(queue) { &[] } else { &SITES[..] };
-            for &site in sites {
+            let roles = if self.catalog.is_stream(queue) {
+                vec![Role::Reader { prefetch: 20, from: ReadFrom::First }]
+            } else {
+                let links = (0..SITES.len()).map(|site| Role::Link { site, prefetch: 50 });
+                [Role::Consumer { prefetch: 50, no_ack: false, cancel_on_failover: false }]
+                    .into_iter()
+                    .chain(links)
+                    .collect()
+            };
+            for role in roles {
                 let index = self.clients.len();
-                self.clients.push(Some(Client::link(index, node, process, queue, Link::new(site, 50))));
+                self.clients.push(Some(Client::new(index, node, process, queue, role, |_| true)));
                 self.at(10 * MS, node, Event::Client(index));
             }
         }
     }
 
     /// Whether every queue serves, is fully redundant and empty again (promise 10).
-    pub(super) fn is_drained(&mut self) -> Result<(), String> {
+    pub(super) fn is_drained(&mut self) -> Result<(), Violation> {
         if self.nodes.iter().any(|node| node.up.is_none()) {
-            return Err("a node is not up".to_owned());
+            return Err(violation!(NoRecovery, "a node is not up"));
         }
-        if !self.clients.iter().flatten().any(|client| !matches!(&client.kind, Kind::Publisher { .. })) {
+        if !self.clients.iter().flatten().any(|client| !matches!(&client.kind, clients::Kind::Publisher { .. })) {
             self.drainers();
         }
         for (index, client) in self.clients.iter().enumerate() {
             if client.as_ref().is_some_and(|client| !client.is_done()) {
-                return Err(format!("client {index} still waits: {client:?}"));
+                return Err(violation!(ClientWaits, "client {index} still waits: {client:?}"));
+            }
+        }
+        for node in &self.nodes {
+            // A retained replica has no stored log, and is not repaired.
+            let is_used = |queue| node.up.as_ref().is_some_and(|up| up.shard.stored_log(queue).is_some());
+            if let Some((queue, position)) = node.disk.corrupt_entry().filter(|(queue, _)| is_used(*queue)) {
+                return Err(violation!(NoRecovery, "{position:?} of {queue:?} is not repaired"));
             }
         }
         for (queue, assignment) in &self.catalog.queues {
             let copies = assignment.isr.len() + assignment.trailing.len();
             if copies != assignment.replicas.len() || !self.catalog.is_settled(*queue) {
-                return Err(format!("{queue:?} is short: {assignment:?}"));
+                return Err(violation!(NoRecovery, "{queue:?} is short: {assignment:?}"));
             }
             let leading = self.nodes.iter().filter_map(|node| {
                 node.up.as_ref().and_then(|up| up.shard.replica(*queue)).filter(|replica| replica.is_leading())
             });
             let leading: Vec<&Replica> = leading.collect();
             let [leader] = leading.as_slice() else {
-                return Err(format!("{queue:?} has {} leaders", leading.len()));
+                return Err(violation!(NoRecovery, "{queue:?} has {} leaders", leading.len()));
             };
             if leader.commit() < leader.last().index {
-                return Err(format!("{queue:?} has yet to commit its log"));
+                return Err(violation!(NoRecovery, "{queue:?} has yet to commit its log"));
             }
             if self.catalog.is_stream(*queue) {
                 let end = leader.queue_state().live().last().map_or(0, |last| last + 1);
                 let late = self.clients.iter().flatten().find(|client| match &client.kind {
-                    Kind::Reader(reader) => client.queue() == *queue && !reader.has_read(end),
+                    clients::Kind::Reader(reader) => client.queue() == *queue && !reader.has_read(end),
                     _ => false,
                 });
                 if let Some(late) = late {
-                    return Err(format!("{queue:?} has messages up to {end}, and {late:?} not"));
+                    return Err(violation!(MessageStuck, "{queue:?} has messages up to {end}, and {late:?} not"));
                 }
                 continue;
             }
             if !leader.queue_state().live().is_empty() {
                 let live: Vec<_> = leader.queue_state().live().iter().collect();
-                return Err(format!(
+                return Err(violation!(
+                    MessageStuck,
                     "{queue:?} is not empty: {live:?}, watermark {:?}",
                     leader.queue_state().watermark()
                 ));

@@ -1,20 +1,20 @@
 //! Which nodes can reach each other, which count as live, how far each has applied the catalog's
 //! log, leases, and elections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use warren_catalog::Command;
+use warren_catalog::balance::Balance;
+use warren_history::violation;
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Boot, Epoch, Incarnation, Moment, NodeId, Process, QueueId};
-use warren_shard::Shard;
+use warren_replication::types::{Epoch, Moment, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input};
 
-use super::{Event, MS, Mutation, Up, World};
+use super::{Event, MS, World};
 use crate::catalog::command;
-use crate::clients::{Client, Kind};
-use crate::sites::Link;
-use crate::streams::Reader;
+use crate::violation::Kind;
 
 impl World {
     /// The nodes that `node` can reach, directly or through others.
@@ -39,93 +39,20 @@ impl World {
         self.component(node).iter().filter(joined).count() * 2 > all
     }
 
-    pub(super) fn boot(&mut self, node: usize) {
-        if !self.nodes[node].alive || self.nodes[node].up.is_some() {
-            return;
-        }
-        if !self.has_majority(node) {
-            self.at(50 * MS, node, Event::Boot);
-            return;
-        }
-        self.nodes[node].boot += 1;
-        let (incarnation, boot) = (Incarnation(self.nodes[node].incarnation), Boot(self.nodes[node].boot));
-        let process = Process { node: NodeId(node as u64 + 1), incarnation, boot };
-        let mut shard = Shard::new(process, self.settings.clone());
-        let mut damaged = Vec::new();
-        match self.nodes[node].disk.recover() {
-            Ok(found) => {
-                for (queue, recovery) in found {
-                    let replica = Replica::new(process, recovery, self.settings.replica.clone());
-                    damaged.extend(replica.damage().map(|damage| (queue, damage)));
-                    shard.recover(queue, replica);
-                }
-            }
-            Err(what) => self.oracle.fail(|| format!("{process:?} cannot recover: {what}")),
-        }
-        if let Err(why) = self.catalog.register(process, damaged) {
-            return self.oracle.fail(|| format!("node {} is refused: {}", node + 1, why.text()));
-        }
-        self.nodes[node].joined = true;
-        self.note(|| format!("{process:?} starts"));
-        self.nodes[node].up = Some(Up {
-            process,
-            shard,
-            mailbox: self.catalog.snapshot(),
-            turning: true,
-            syncing: false,
-            applied: self.catalog.log.len(),
-            lease: 0,
-            grants: Vec::new(),
-            leaving: None,
-            leading: BTreeMap::new(),
-            links: BTreeMap::new(),
-            live: BTreeSet::new(),
-            seen: BTreeMap::new(),
-        });
-        self.at(1, node, Event::Turn);
-        self.at(2, node, Event::Tick);
-        self.at(3, node, Event::LeaseAsk);
-        if self.catalog.queues.is_empty() && self.nodes.iter().all(|node| node.up.is_some() || !node.joined) {
-            self.declare();
-        }
-        self.catalog_changed();
-        let queues: Vec<QueueId> = self.catalog.queues.keys().copied().collect();
-        let count = if self.calm { 0 } else { self.rng.between(1, 4) };
-        let queues = if queues.is_empty() { vec![QueueId(1)] } else { queues };
-        let delayed = self.oracle.delayed();
-        for n in 0..count {
-            let index = self.clients.len();
-            if let Some(mut client) = Client::new(index, node, process, (&queues, &delayed), &mut self.rng, n % 2 == 0)
-            {
-                if n % 2 == 1 && self.catalog.is_stream(client.queue()) {
-                    client.kind = Kind::Reader(Reader::any(&mut self.rng));
-                }
-                self.clients.push(Some(client));
-                self.at(100 * MS, node, Event::Client(index));
-            }
-        }
-        let shared = self.rng.pick(&queues).filter(|queue| !delayed.contains(queue) && !self.catalog.is_stream(*queue));
-        if !self.calm
-            && self.rng.percent(30)
-            && let Some(queue) = shared
-        {
-            let index = self.clients.len();
-            let link = Link::any(&mut self.rng);
-            self.clients.push(Some(Client::link(index, node, process, queue, link)));
-            self.at(100 * MS, node, Event::Client(index));
-        }
-    }
-
     pub(super) fn catalog_changed(&mut self) {
         for (queue, assignment) in &self.catalog.queues {
             self.oracle.elected(*queue, assignment.epoch, self.now);
         }
         for node in 0..self.nodes.len() {
-            let slow = self.nodes[node].slow_catalog_until.saturating_sub(self.now);
-            let delay = slow
-                + if self.rng.percent(3) { self.rng.between(MS, 300 * MS) } else { self.rng.between(500, 20 * MS) };
+            let delay = self.catalog_delay(node);
             self.at(delay, node, Event::Apply);
         }
+    }
+
+    /// The time until a node applies a command that was just committed.
+    pub(super) fn catalog_delay(&mut self, node: usize) -> u64 {
+        let slow = self.nodes[node].slow_catalog_until.saturating_sub(self.now);
+        slow + if self.rng.percent(3) { self.rng.between(MS, 300 * MS) } else { self.rng.between(500, 20 * MS) }
     }
 
     pub(super) fn apply(&mut self, node: usize) {
@@ -155,7 +82,7 @@ impl World {
     }
 
     pub(super) fn grants(&mut self, node: usize) {
-        let ignore = self.mutation == Some(Mutation::IgnoreLease);
+        let ignore = mutation::on(Mutation::IgnoreLease);
         let Some(up) = &mut self.nodes[node].up else { return };
         let applied = up.applied;
         let mut granted = 0;
@@ -184,7 +111,7 @@ impl World {
         for process in reachable {
             up.seen.insert(process, now);
         }
-        up.seen.retain(|_, seen| *seen + self.detect >= now);
+        up.seen.retain(|_, seen| *seen + self.history.detection * MS >= now);
         let live: BTreeSet<Process> = up.seen.keys().copied().collect();
         let news = live != up.live;
         up.live.clone_from(&live);
@@ -232,20 +159,19 @@ impl World {
         self.look_after_sites();
         let Some(live) = self.nodes[node].up.as_ref().map(|up| up.live.clone()) else { return };
         for command in self.catalog.decide(&live, now) {
-            self.commit(&command);
+            let is_committed = self.commit(&command);
             if let Command::Retire { queue, .. } = command {
+                self.counts.retired += u64::from(is_committed);
                 self.sleep_at_a_bad_moment(queue);
             }
         }
-        if !self.calm && self.rng.percent(10) {
-            self.hand_over();
+        for command in self.catalog.balance(&live, now, self.history.rebuild_after) {
+            self.counts.evacuations += u64::from(matches!(command, Command::Balance(Balance::Evacuate(_))));
+            self.commit(&command);
         }
         // In the end an operator asks for all copies.
-        if self.rng.percent(if self.calm { 20 } else { 3 }) {
-            let on = self.calm || self.rng.percent(70);
-            if let Some(command) = self.catalog.synchronize(&live, on, &mut self.rng) {
-                self.commit(&command);
-            }
+        if self.calm && self.rng.percent(20) {
+            self.synchronize(true, &Vec::from_iter(live));
         }
     }
 
@@ -269,11 +195,13 @@ impl World {
         let Some(assignment) = self.catalog.queues.get(&queue) else { return };
         let takeover = self.catalog.takeover(queue).filter(|takeover| takeover.epoch == assignment.epoch);
         let (Some(takeover), Some(leader)) = (takeover.cloned(), assignment.leader) else { return };
-        if !self.catalog.lossy {
-            return self.oracle.fail(|| format!("{queue:?} has no plan that may lose anything: {takeover:?}"));
+        if !self.is_lossy {
+            return self
+                .oracle
+                .fail(|| violation!(ExcessLoss, "{queue:?} has no plan that may lose anything: {takeover:?}"));
         }
         let up = self.nodes[leader.node.0 as usize - 1].up.as_ref().filter(|up| up.process == leader);
-        if let Some(replica) = up.and_then(|up| up.shard.replica(queue)).filter(|_| self.case.is_memory()) {
+        if let Some(replica) = up.and_then(|up| up.shard.replica(queue)).filter(|_| self.is_memory) {
             // Its disk may not have all of its log.
             return self.oracle.taken_over(queue, takeover, replica.clone());
         }
@@ -285,7 +213,7 @@ impl World {
                 let log = Replica::new(leader, log, self.settings.replica.clone());
                 self.oracle.taken_over(queue, takeover, log);
             }
-            Err(error) => self.oracle.fail(|| format!("{leader:?} takes {queue:?} over with {error}")),
+            Err(error) => self.oracle.fail(|| violation!(Unreadable, "{leader:?} takes {queue:?} over with {error}")),
         }
     }
 
@@ -297,16 +225,13 @@ impl World {
         let is_committed = self.commit(&command(queue, request.clone(), up.process, up.live.iter().copied().collect()));
         match &request {
             CatalogRequest::Witness { epoch, next } if is_committed => self.oracle.witnessed(queue, *epoch, next.0),
-            CatalogRequest::HandOver { from, .. } => {
-                self.handovers += u64::from(self.catalog.queues.get(&queue).is_some_and(|now| now.epoch > from.epoch));
-                // A request may reach the catalog a second time, and late.
-                if self.rng.percent(20) {
-                    let delay = self.rng.between(MS, 60 * MS);
-                    self.at(delay, node, Event::CatalogRequest { queue, request });
-                }
+            // A request may reach the catalog a second time, and late.
+            CatalogRequest::HandOver { .. } if self.rng.percent(20) => {
+                let delay = self.rng.between(MS, 60 * MS);
+                self.at(delay, node, Event::CatalogRequest { queue, request });
             }
             CatalogRequest::DeleteUnused(_) => {
-                self.oracle.fail(|| format!("{queue:?} is not of the kind that deletes itself"));
+                self.oracle.fail(|| violation!(CatalogFailure, "{queue:?} is not of the kind that deletes itself"));
             }
             _ => {}
         }

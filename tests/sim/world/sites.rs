@@ -2,7 +2,6 @@
 
 use super::{Node, Up, World};
 use crate::clients::Kind;
-use crate::rng::Rng;
 use crate::sites::SITES;
 
 /// The stages of a site's loss.
@@ -18,27 +17,25 @@ pub(super) enum Lost {
 }
 
 impl World {
-    /// Loses a site now and then. It has randomness of its own, so that histories without a lost
-    /// site stay the same.
+    pub(super) fn lose_site(&mut self, site: usize) {
+        self.lost.entry(SITES[site]).or_insert(Lost::Gone);
+    }
+
+    /// Advances the lost sites through their stages.
     pub(super) fn look_after_sites(&mut self) {
-        let mut rng = Rng::new(self.case.seed.wrapping_mul(1_000_033).wrapping_add(self.now));
         for site in SITES {
             let connects = |client: &Kind| matches!(client, Kind::Link(link) if link.connects(site));
             let linked = self.clients.iter().flatten().any(|client| connects(&client.kind));
             match self.lost.get(site) {
-                None if !self.calm && rng.percent(1) => {
-                    self.note(|| format!("{site} is gone"));
-                    self.lost.insert(site, Lost::Gone);
-                }
                 // Giving a site up is refused while one of its links is connected.
-                Some(Lost::Gone) if !linked && (self.calm || rng.percent(20)) => {
+                Some(Lost::Gone) if !linked && (self.calm || self.rng.percent(20)) => {
                     self.note(|| format!("{site} is given up for lost"));
                     self.lost.insert(site, Lost::GivenUp);
                     self.catalog.give_up(site, true);
                     self.oracle.sites(|sites| sites.give_up(site));
                     self.catalog_changed();
                 }
-                Some(Lost::GivenUp) if !linked && (self.calm || rng.percent(8)) => {
+                Some(Lost::GivenUp) if !linked && (self.calm || self.rng.percent(8)) => {
                     self.note(|| format!("{site} is admitted again, with empty disks"));
                     self.catalog.give_up(site, false);
                     self.lost.insert(site, Lost::Admitted(self.catalog.log.len()));

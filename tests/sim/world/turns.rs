@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use warren_history::violation;
 use warren_queue_messages::{QueueMessage, ToEntry};
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Epoch, Moment, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Deferral, Effects, Input, Obstacle, Progress, ToChannel, Transfers};
 
-use super::{Event, MS, Mutation, Node, World};
+use super::{Counts, Event, MS, Node, World};
+use crate::violation::Kind;
 
 /// A deferral for one or two targets, or for lack of a route.
 pub(super) fn deferral(offset: Offset) -> Deferral {
@@ -18,7 +21,7 @@ pub(super) fn deferral(offset: Offset) -> Deferral {
 
 impl World {
     pub(super) fn turn(&mut self, node: usize) {
-        self.turns += 1;
+        self.counts.turns += 1;
         let moment = Moment(self.nodes[node].moment(self.now));
         let wall = self.nodes[node].wall(self.now);
         let Some(up) = &mut self.nodes[node].up else { return };
@@ -57,15 +60,14 @@ impl World {
         up.leading = self.catalog.queues.keys().chain(&self.catalog.deleted).filter_map(led).collect();
         up.shard.turn(Clock { now: moment, wall }, inputs, &mut effects);
         if let Err(broken) = up.shard.check_invariants() {
-            self.oracle.fail(|| format!("node {}: {broken}", node + 1));
+            self.oracle.fail(|| violation!(Invariant, "node {}: {broken}", node + 1));
         }
+        let serves = effects.leased || !effects.replies.is_empty();
         up.leaving = Some(effects);
         if let Some(due) = up.shard.due() {
             self.at(due.micros_since(moment), node, Event::Due);
         }
-        // Rarely, the node falls asleep between the turn and its effects (§6.7).
-        if !self.calm && self.rng.below(2_000) == 0 {
-            let sleep = self.rng.between(100, 2_000) * MS;
+        if let Some(sleep) = self.nodes[node].freezes_after_turn.take_if(|_| serves) {
             self.freeze(node, sleep);
             self.at(sleep, node, Event::Leave);
         } else {
@@ -75,7 +77,7 @@ impl World {
 
     pub(super) fn leave(&mut self, node: usize) {
         let moment = self.nodes[node].moment(self.now);
-        let ignore = self.mutation == Some(Mutation::IgnoreLease);
+        let ignore = mutation::on(Mutation::IgnoreLease);
         let Some(up) = &mut self.nodes[node].up else { return };
         let Some(mut effects) = up.leaving.take() else { return };
         if effects.leased && moment >= up.lease && !ignore {
@@ -91,13 +93,20 @@ impl World {
         let Effects {
             writes, ticket, to_store, to_disk, messages, replies, requests, transfers, reads, alarms, ..
         } = effects;
-        // Damaged entries that no replica can restore any more are reported as lost (§5.4).
-        let rots = self.rots();
-        // A mirror that doubts a restarted leader may be cut off before it is elected (§5.2).
-        let is_expected =
-            |alarm: &str| rots && alarm.ends_with("replica is damaged") || alarm.contains("possibly committed");
+        let Counts { corruptions, lost_tails, .. } = self.counts;
+        let is_expected = |alarm: &str| {
+            corruptions + lost_tails > 0 && alarm.ends_with("replica is damaged")
+                || lost_tails > 0 && alarm.ends_with("this node kept them")
+                // A mirror that doubts a restarted leader may be cut off before it is elected (§5.2).
+                || alarm.contains("possibly committed")
+        };
         for (queue, _, alarm) in alarms.into_iter().filter(|(.., alarm)| !is_expected(alarm)) {
-            self.oracle.fail(|| format!("{queue:?} at {process:?}: {alarm}"));
+            self.oracle.fail(|| violation!(Incident, "{queue:?} at {process:?}: {alarm}"));
+        }
+        for (queue, _) in writes.iter().filter(|(_, write)| write.is_none()) {
+            if let Some(assignment) = self.catalog.queues.get(queue).filter(|it| it.may_lead(&process.member())) {
+                self.oracle.fail(|| violation!(ReplicaDeleted, "{process:?} deletes {queue:?} under {assignment:?}"));
+            }
         }
         // This comes first, as these writes may release what was committed.
         self.look(node);
@@ -109,13 +118,13 @@ impl World {
             self.oracle.compacted += writes.iter().map(|(_, write)| anew(write)).sum::<u64>();
             self.nodes[node].disk.write(ticket, writes);
             // Where nobody waits for the disk, syncing may take long.
-            if to_disk || !self.case.is_memory() || self.rng.percent(20) {
+            if to_disk || !self.is_memory || self.rng.percent(20) {
                 self.sync_soon(node);
             }
             if to_store {
                 self.mail(node, Input::Taken(ticket));
             }
-            if self.mutation == Some(Mutation::PersistedTooEarly) && self.rng.percent(50) {
+            if mutation::on(Mutation::PersistedTooEarly) && self.rng.percent(50) {
                 self.mail(node, Input::Persisted(ticket));
             }
         }
@@ -177,6 +186,9 @@ impl World {
     pub(super) fn send(&mut self, node: usize, process: Process, messages: Vec<(NodeId, QueueId, QueueMessage)>) {
         let mut batches: BTreeMap<usize, Vec<(QueueId, QueueMessage)>> = BTreeMap::new();
         for (to, queue, message) in messages {
+            if let QueueMessage::ToLeader(epoch, _) = &message {
+                self.oracle.addressed(queue, *epoch, process.node);
+            }
             if let QueueMessage::ToEntry(epoch, said) = &message {
                 let offsets: Vec<u64> = match said {
                     ToEntry::Deliver { deliveries, .. } => {
@@ -192,7 +204,7 @@ impl World {
         for (to, messages) in batches {
             let flows = self.net.flows(node, to, self.now);
             let delay = if self.rng.percent(3) { self.rng.between(MS, 60 * MS) } else { self.rng.between(50, MS) };
-            let lost = self.mutation == Some(Mutation::SilentLoss) && self.rng.percent(2);
+            let lost = mutation::on(Mutation::SilentLoss) && self.rng.percent(2);
             let broken = !self.calm && self.rng.below(3_000) == 0;
             let told = self.nodes[node].up.as_ref().and_then(|up| up.links.get(&to).copied());
             let (link, end) = self.net.link(node, to);

@@ -17,6 +17,7 @@ use std::time::Instant;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::mutation::Mutation;
+use crate::sim::violation::Kind;
 use bound::Bound;
 use state::{Promise, State};
 use steps::Step;
@@ -145,9 +146,9 @@ fn promises_hold_in_every_interleaving() {
 #[test]
 fn a_takeover_that_costs_too_much_is_noticed() {
     let bound: Bound = "messages=2,elections=1,minimum=1,lag=1,nodes=2".parse().unwrap();
-    for mutation in [Mutation::IgnoreLag, Mutation::NoGap] {
-        let verdict = check(&bound, Some(mutation));
-        assert!(verdict.violation.is_some(), "{mutation:?} was not noticed in {} states", verdict.unique);
+    for (mutation, kind) in [(Mutation::IgnoreLag, Kind::ExcessLoss), (Mutation::NoGap, Kind::OffsetReused)] {
+        let violation = check(&bound, Some(mutation)).violation.map(|(_, what, _)| what).unwrap_or_default();
+        assert!(violation.starts_with(&format!("{kind:?}:")), "{mutation:?} causes {violation:?}");
     }
     assert!(check(&bound, None).violation.is_none());
 }

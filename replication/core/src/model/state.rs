@@ -276,9 +276,9 @@ impl State {
         self.violation.get_or_insert_with(|| Arc::new((promise, what)));
     }
 
-    pub(super) fn judge(&mut self, promise: Promise, verdict: Result<(), String>) {
+    pub(super) fn judge(&mut self, promise: Promise, verdict: Result<(), impl ToString>) {
         if let Err(what) = verdict {
-            self.violate(promise, what);
+            self.violate(promise, what.to_string());
         }
     }
 

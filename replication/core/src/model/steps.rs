@@ -433,7 +433,7 @@ impl State {
             node.process.boot = node.process.boot.next();
             let recovery = node.disk.recover(QUEUE, true)?;
             node.replica = Some(Replica::new(node.process, recovery, settings(bound)));
-            Ok(())
+            Ok::<(), String>(())
         });
         self.judge(Promise::Broken, verdict);
         let process = self.nodes[nth].process;

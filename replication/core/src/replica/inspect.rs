@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Replica, Role};
+use crate::mutation::{self, Mutation};
 use crate::positions::StoredPosition;
 use crate::producers::Producers;
 use crate::queue_state::QueueState;
@@ -63,7 +64,8 @@ impl Replica {
     #[must_use]
     pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
         let log = &self.state.log;
-        (log.is_whole() && log.last().epoch < epoch && log.whole().from < epoch).then(|| log.next_offset())
+        let is_rebuilt = log.whole().from >= epoch && !mutation::on(Mutation::WitnessAfterRebuild);
+        (log.is_whole() && log.last().epoch < epoch && !is_rebuilt).then(|| log.next_offset())
     }
 
     /// The committed state of the queue. A mirror's may be older than the leader's.

@@ -108,6 +108,48 @@ fn commits_wait_for_a_mirror_as_soon_as_it_is_proposed() {
     assert_eq!(committed(&leader.durable(B, 1, 2)).len(), 1);
 }
 
+/// §4.4: the previous leader may have committed inherited entries that are uncommitted here.
+#[test]
+pub(crate) fn a_mirror_joins_only_with_all_inherited_entries() {
+    let mut leader = Bench::empty();
+    leader.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
+    leader.persist();
+    leader.step(assigned(2, 2, process(A), &[A, B], 1));
+    leader.persist();
+    assert_eq!(proposed(&leader.durable(C, 2, 1)).len(), 0);
+    assert_eq!(proposed(&leader.durable(C, 2, 2)), [[A, B, C]]);
+}
+
+/// A leader with an empty log after an unclean election, below `min-in-sync`, and its actions so far.
+fn unclean_leader() -> (Bench, Vec<Action>) {
+    let mut election = assigned(2, 2, process(A), &[A], 2);
+    if let Event::Assigned(assignment) = &mut election {
+        Arc::make_mut(assignment).unclean = Epoch(2);
+    }
+    let mut leader = Bench::empty();
+    let mut actions = leader.step(election);
+    actions.extend(leader.persist());
+    (leader, actions)
+}
+
+/// §6.3: mirrors learn from the mark that their applied entries may be void.
+#[test]
+pub(crate) fn an_unclean_leader_marks_its_first_entry() {
+    let first = unclean_leader().1.into_iter().find_map(|action| match action {
+        Action::Write(Write::Append { entries, .. }) => Entry::decode(&entries[0]).ok(),
+        _ => None,
+    });
+    assert!(matches!(first.unwrap().records[0], Record::EpochStart { unclean: true, .. }));
+}
+
+/// §6.3: a mirror without the marked entry may still have the log that the election has abandoned.
+#[test]
+pub(crate) fn a_mirror_joins_an_unclean_leader_only_with_its_first_entry() {
+    let (mut leader, _) = unclean_leader();
+    assert_eq!(proposed(&leader.durable(B, 2, 0)).len(), 0);
+    assert_eq!(proposed(&leader.durable(B, 2, 1)), [[A, B]]);
+}
+
 /// §6.5: a member that others have removed may be shutting down. It is not proposed again immediately,
 /// since commits would wait for it.
 #[test]

@@ -31,7 +31,7 @@ fn what_was_found_at_start_counts_only_after_it_is_synced_again() {
 
 /// §5.2 †: a mirror believes no commit index beyond the part of its log that is known to match.
 #[test]
-fn a_commit_index_is_believed_no_further_than_the_logs_match() {
+pub(crate) fn a_commit_index_is_believed_no_further_than_the_logs_match() {
     let mut mirror = Bench::empty();
     mirror.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
     mirror.persist();
@@ -96,6 +96,11 @@ fn a_damaged_entry_is_asked_for_again() {
 
 /// What a leader sends to a mirror whose log ends before the leader's base.
 pub(super) fn install() -> MirrorMessage {
+    install_in(1)
+}
+
+/// The same from the leader of this epoch. All committed entries are of epoch 1.
+fn install_in(epoch: u64) -> MirrorMessage {
     let settings = Settings { checkpoint_entries: 2, ..prompt() };
     let mut leader = Bench::empty();
     leader.replica = Replica::new(process(A), Recovery::empty(QueueId(1)), settings);
@@ -108,8 +113,12 @@ pub(super) fn install() -> MirrorMessage {
     leader.persist();
     leader.propose(publish(3, 3, &[4]));
     leader.persist();
+    if epoch > 1 {
+        leader.step(assigned(epoch, 2, process(A), &[A], 2));
+        leader.persist();
+    }
     let empty = MirrorMessage::Diverged {
-        epoch: Epoch(1),
+        epoch: Epoch(epoch),
         last: at(0, 0),
         base: Index(0),
         committed: at(0, 0),
@@ -122,6 +131,21 @@ pub(super) fn install() -> MirrorMessage {
         _ => None,
     });
     sent.expect("the log that the mirror needs is released")
+}
+
+/// §6.3: a log that a leader has rebuilt shows nothing of what existed before that leader's election.
+#[test]
+pub(crate) fn a_rebuilt_replica_is_no_witness() {
+    let message = install_in(2);
+    let MirrorMessage::Install { checkpoint, .. } = &message else { panic!("{message:?}") };
+    let whole = Checkpoint::decode(QueueId(1), checkpoint).unwrap().whole.at.index.0;
+    let mut mirror = Bench::empty();
+    mirror.step(assigned(2, 2, process(B), &[B], 1));
+    mirror.hear(process(B), message);
+    let base = mirror.replica.last().index.0;
+    mirror.append(2, at(1, base), base, (base + 1..=whole).map(|index| entry(1, index, index, &[index])).collect());
+    assert_eq!(mirror.replica.end_before(Epoch(2)), None);
+    assert!(mirror.replica.end_before(Epoch(3)).is_some());
 }
 
 /// §5.3: only a replica outside the in-sync and eligible sets replaces its copy.

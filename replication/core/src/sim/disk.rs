@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use warren_history::violation;
 
 use super::QUEUE;
 use super::rng::Rng;
+use super::violation::{Kind, Violation};
 use crate::message::MirrorMessage;
 use crate::ranges::RangeSet;
 use crate::record;
@@ -61,15 +63,24 @@ impl Disk {
     }
 
     /// §1, §5.1: checks a mirror's report against what a power failure would leave. The disk must
-    /// have an epoch in which older leaders are refused, and no entry that differs from the
+    /// have the entry, an epoch in which older leaders are refused, and no entry that differs from the
     /// mirror's log.
-    pub(crate) fn answers_for(&self, replica: &Replica, message: &MirrorMessage) -> Result<(), String> {
+    pub(crate) fn answers_for(&self, replica: &Replica, message: &MirrorMessage) -> Result<(), Violation> {
         let MirrorMessage::Durable { epoch, index, received: false, .. } = message else { return Ok(()) };
         if *index == Index(0) {
             return Ok(());
         }
+        let is_released =
+            || Recovery::new(QUEUE, self.epoch, self.checkpoint.clone()).is_ok_and(|it| it.first() > *index);
+        if !self.entries.contains_key(&index.0) && !self.flipped.contains(&0) && !is_released() {
+            return Err(violation!(UnsyncedReport, "{index} is reported, and is not on the disk"));
+        }
         if self.epoch < *epoch {
-            return Err(format!("{index} is reported in epoch {epoch}, epoch {} is on the disk", self.epoch));
+            return Err(violation!(
+                EpochNotDurable,
+                "{index} is reported in epoch {epoch}, epoch {} is on the disk",
+                self.epoch
+            ));
         }
         let sound = self.entries.iter().filter(|(index, _)| !self.flipped.contains(index));
         let mut parted = sound.rev().filter_map(|(_, entry)| record::position(entry).ok()).filter(|position| {
@@ -77,7 +88,9 @@ impl Disk {
                 || replica.position_at(position.index).is_some_and(|known| known != *position)
         });
         match parted.next() {
-            Some(position) => Err(format!("{index} is reported, and {position:?} of another log is on the disk")),
+            Some(position) => {
+                Err(violation!(DivergentDisk, "{index} is reported, and {position:?} of another log is on the disk"))
+            }
             None => Ok(()),
         }
     }

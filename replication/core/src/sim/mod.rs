@@ -1,21 +1,24 @@
 //! Simulation of the protocol with many seeds. Each seed runs a cluster of its own, which is
 //! checked against the promises of §2. `WARREN_SEED=n` replays one seed with a trace, and
-//! `WARREN_SEEDS=n` runs that many seeds.
+//! `WARREN_SEEDS=n` runs that many seeds. `WARREN_HISTORY=FILE` replays a stored history with a trace.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 pub(crate) mod catalog;
 pub(crate) mod disk;
+pub(crate) mod generator;
+pub(crate) mod history;
 pub(crate) mod oracle;
 pub(crate) mod publisher;
 mod rng;
+pub(crate) mod violation;
 mod world;
 
-use std::panic::catch_unwind;
-
-use crate::mutation::{self, Mutation};
 use crate::types::QueueId;
-use world::{Rules, Tally, World};
+use generator::{Family, generate};
+use history::History;
+use violation::Violation;
+use world::{Tally, World};
 
 pub(crate) const QUEUE: QueueId = QueueId(7);
 
@@ -28,7 +31,7 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn promises_hold_whatever_happens() {
-    let (seeds, sum) = simulate(Rules::Sync, 1_000);
+    let (seeds, sum) = simulate(Family::Sync, 1_000);
     busy(
         seeds,
         &sum,
@@ -43,19 +46,11 @@ fn promises_hold_whatever_happens() {
     assert!(seeds < 1_000 || (sum.flipped > seeds / 20 && sum.put_back > seeds / 50), "disks hardly rot: {sum:?}");
 }
 
-/// Seeds that have found a violation before.
-#[test]
-fn what_went_wrong_once_does_not_again() {
-    for (seed, rules) in [(4_574, Rules::Sync), (1_000, Rules::LastResort)] {
-        assert_eq!(World::new(seed, rules, false).run(), Ok(()), "seed {seed}");
-    }
-}
-
 /// §6.3: if a trailing replica takes over, no more than `max-lag` is lost, and what may be missing
 /// is reported correctly.
 #[test]
 fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
-    let (seeds, sum) = simulate(Rules::Async, LOSSY_SEEDS);
+    let (seeds, sum) = simulate(Family::Async, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 4 && sum.lost > seeds / 4 && sum.aside > seeds / 4;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
@@ -64,7 +59,7 @@ fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
 /// §6.3: any replica may lead if no live one has everything.
 #[test]
 fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
-    let (seeds, sum) = simulate(Rules::LastResort, LOSSY_SEEDS);
+    let (seeds, sum) = simulate(Family::LastResort, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 10 && sum.lost > 0 && sum.aside > 0;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
@@ -74,7 +69,7 @@ fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
 /// recovers. Messages that were committed on disk are never lost.
 #[test]
 fn a_memory_plan_loses_nothing_while_one_process_lives() {
-    let (seeds, sum) = simulate(Rules::Memory, LOSSY_SEEDS);
+    let (seeds, sum) = simulate(Family::Memory, LOSSY_SEEDS);
     busy(seeds, &sum, &[]);
     assert!(seeds == 0 || (sum.unclean > seeds / 10 && sum.lost > 0), "hardly anything was lost: {sum:?}");
 }
@@ -82,23 +77,27 @@ fn a_memory_plan_loses_nothing_while_one_process_lives() {
 /// §5.2: a leader whose disk has lost committed entries is replaced, and no mirror discards them.
 #[test]
 fn a_shortened_log_never_wins() {
-    let (seeds, sum) = simulate(Rules::LostTail, LOSSY_SEEDS);
+    let (seeds, sum) = simulate(Family::LostTail, LOSSY_SEEDS);
     assert_eq!((sum.unclean, sum.overruled), (0, 0));
     assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 50), "hardly any conflicts: {sum:?}");
 }
 
-fn simulate(rules: Rules, seeds: u64) -> (u64, Tally) {
+fn simulate(family: Family, seeds: u64) -> (u64, Tally) {
     let mut sum = Tally::default();
-    if let Some(seed) = number("WARREN_SEED") {
-        let mut world = World::new(seed, rules, true);
-        world.run().unwrap_or_else(|violation| panic!("{rules:?}, seed {seed}: {violation}"));
+    let only = warren_history::from_environment().or_else(|| Some(generate(number("WARREN_SEED")?, family)));
+    if let Some(history) = only {
+        let mut world = World::new(&history, true);
+        world.run().unwrap_or_else(|violation| panic!("{violation}"));
         return (0, world.tally());
     }
     let seeds = number("WARREN_SEEDS").unwrap_or(seeds);
     for seed in 0..seeds {
-        let mut world = World::new(seed, rules, false);
+        let history = generate(seed, family);
+        let mut world = World::new(&history, false);
         if let Err(violation) = world.run() {
-            panic!("{rules:?}, seed {seed} (replay with WARREN_SEED={seed}): {violation}");
+            let fails = |smaller: &History| run(smaller).is_err_and(|other| other.kind == violation.kind);
+            let shrunk = warren_history::to_text(&warren_history::shrink(history, |it| Some(it).filter(fails)));
+            panic!("{family:?}, seed {seed} (replay with WARREN_SEED={seed}): {violation}\n{shrunk}");
         }
         let tally = world.tally();
         sum.epochs += tally.epochs;
@@ -120,7 +119,7 @@ fn simulate(rules: Rules, seeds: u64) -> (u64, Tally) {
         sum.kept += tally.kept;
         sum.overruled += tally.overruled;
     }
-    println!("{rules:?}, {seeds} seeds: {sum:?}");
+    println!("{family:?}, {seeds} seeds: {sum:?}");
     (seeds, sum)
 }
 
@@ -141,19 +140,6 @@ fn busy(seeds: u64, sum: &Tally, also: &[(&str, u64)]) {
     }
 }
 
-/// The first seed in which the simulation notices the mutation, if one of `seeds` does.
-pub(crate) fn caught(mutation: Mutation, seeds: u64) -> Option<(u64, String)> {
-    mutation::set(Some(mutation));
-    // Rules of unclean elections matter only where such elections happen.
-    let rules = match mutation {
-        Mutation::IgnoreLag | Mutation::NoGap | Mutation::UnmarkedStart => Rules::Async,
-        Mutation::KeepUnsynced | Mutation::CountReceived => Rules::Memory,
-        Mutation::TrustShortLeader => Rules::LostTail,
-        _ => Rules::Sync,
-    };
-    // An overflow check may panic before the oracle finds the violation.
-    let harm = |seed| catch_unwind(|| World::new(seed, rules, false).run().err()).unwrap_or(Some("a panic".to_owned()));
-    let found = (0..seeds).find_map(|seed| harm(seed).map(|violation| (seed, violation)));
-    mutation::set(None);
-    found
+pub(crate) fn run(history: &History) -> Result<(), Violation> {
+    World::new(history, false).run()
 }

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use warren_history::violation;
 
 use super::disk::Disk;
+use super::violation::{Kind, Violation, malformed};
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record};
 use crate::replica::Replica;
@@ -103,13 +105,17 @@ impl Oracle {
     /// §6.3: the committed entries that an unclean leader lacks are lost. Checks that this is no
     /// more than the plan allows, and no more than was reported. Returns the number of messages
     /// lost.
-    pub(crate) fn on_unclean(&mut self, epoch: Epoch, replica: &Replica, allowed: Allowed) -> Result<u64, String> {
+    pub(crate) fn on_unclean(&mut self, epoch: Epoch, replica: &Replica, allowed: Allowed) -> Result<u64, Violation> {
         let mut kept = self.head();
         while self.position(kept).is_some_and(|position| !replica.holds(position)) {
             kept = kept.before();
         }
         if kept < self.synced {
-            return Err(format!("{} was committed on disk, and epoch {epoch} begins with {kept}", self.synced));
+            return Err(violation!(
+                ExcessLoss,
+                "{} was committed on disk, and epoch {epoch} begins with {kept}",
+                self.synced
+            ));
         }
         let lost = self.log.split_off(kept.0 as usize);
         let inherited = std::iter::successors(Some(kept.next()), |index| Some(index.next()));
@@ -130,7 +136,7 @@ impl Oracle {
 
     /// The leader may itself have been left behind by an earlier unclean election. What it has
     /// applied is then committed again.
-    fn revive(&mut self, replica: &Replica) -> Result<(), String> {
+    fn revive(&mut self, replica: &Replica) -> Result<(), Violation> {
         while self.head() < replica.commit()
             && let Some(bytes) = self.revived(replica)
         {
@@ -147,34 +153,39 @@ impl Oracle {
     }
 
     /// How much was lost, or an error if that is more than allowed.
-    fn cost(&self, fork: &Fork) -> Result<Lag, String> {
+    fn cost(&self, fork: &Fork) -> Result<Lag, Violation> {
         let allowed = fork.allowed;
         let mut cost = Lag::default();
         let mut times: Vec<u64> = Vec::new();
         for bytes in &fork.lost {
-            let entry = Entry::decode(bytes).map_err(|error| error.to_string())?;
+            let entry = Entry::decode(bytes).map_err(malformed)?;
             cost.messages += u64::from(entry.messages);
             cost.bytes += bytes.len() as u64;
             times.extend(self.appended.get(&entry.position));
             if entry.messages > 0 && entry.first_offset < allowed.kept {
-                return Err(format!("{} is lost, kept is said to be all below {}", entry.first_offset, allowed.kept));
+                return Err(violation!(
+                    ExcessLoss,
+                    "{} is lost, kept is said to be all below {}",
+                    entry.first_offset,
+                    allowed.kept
+                ));
             }
         }
         cost.micros = times.last().zip(times.first()).map_or(0, |(last, first)| last - first);
         if let Some(max) = allowed.max_lag
             && (cost.messages > max.messages || cost.bytes > max.bytes || cost.micros > max.micros)
         {
-            return Err(format!("{cost:?} is lost, allowed is {max:?}"));
+            return Err(violation!(ExcessLoss, "{cost:?} is lost, allowed is {max:?}"));
         }
         Ok(cost)
     }
 
     /// A leader may not know yet that an unclean election has replaced it. What it commits is lost
     /// too, and must stay within the limits (§6.3).
-    fn on_left_behind(&mut self, nth: usize, index: Index, bytes: Bytes) -> Result<(), String> {
+    fn on_left_behind(&mut self, nth: usize, index: Index, bytes: Bytes) -> Result<(), Violation> {
         let Some(mut fork) = self.forks.get(nth).cloned() else { return Ok(()) };
         let Some(at) = index.0.checked_sub(fork.kept.0 + 1) else { return Ok(()) };
-        let entry = Entry::decode(&bytes).map_err(|error| error.to_string())?;
+        let entry = Entry::decode(&bytes).map_err(malformed)?;
         let taken_over = fork.inherited.get(at as usize) == Some(&entry.position) && fork.lost.is_empty();
         if taken_over {
             // The next leader has this entry and will commit it too.
@@ -187,9 +198,17 @@ impl Oracle {
         let at = index.0 - (fork.kept.0 + 1);
         match fork.lost.get(at as usize) {
             Some(known) if record::is_same(known, &bytes) => return Ok(()),
-            Some(_) => return Err(format!("index {index} was committed twice, differently, and lost")),
+            Some(_) => {
+                return Err(violation!(ConflictingCommit, "index {index} was committed twice, differently, and lost"));
+            }
             None if taken_over || at as usize == fork.lost.len() => {}
-            None => return Err(format!("index {index} is committed far behind what was kept, {}", fork.kept)),
+            None => {
+                return Err(violation!(
+                    ConflictingCommit,
+                    "index {index} is committed far behind what was kept, {}",
+                    fork.kept
+                ));
+            }
         }
         for record in &entry.records {
             if let Record::Publish { session, runs, .. } = record {
@@ -210,11 +229,11 @@ impl Oracle {
 
     /// Promise 2: an epoch has one leader, which has everything committed in lower epochs. (A
     /// leader may start so late that higher epochs have gone on without it.)
-    pub(crate) fn on_leading(&mut self, process: Process, replica: &Replica) -> Result<(), String> {
+    pub(crate) fn on_leading(&mut self, process: Process, replica: &Replica) -> Result<(), Violation> {
         let epoch = replica.known_epoch();
         let leader = *self.leaders.entry(epoch).or_insert(process);
         if leader != process {
-            return Err(format!("{leader:?} and {process:?} both lead epoch {epoch}"));
+            return Err(violation!(TwoLeaders, "{leader:?} and {process:?} both lead epoch {epoch}"));
         }
         let current = self.forks.last().is_none_or(|fork| fork.epoch <= epoch);
         if current && !self.forks.is_empty() {
@@ -225,7 +244,8 @@ impl Oracle {
             && current
             && !replica.holds(position)
         {
-            return Err(format!(
+            return Err(violation!(
+                LeaderLacksCommit,
                 "the leader of epoch {epoch} lacks {position:?}, its log ends at {:?}",
                 replica.last()
             ));
@@ -235,18 +255,31 @@ impl Oracle {
 
     /// Promises 2, 4, 5: the entry committed at an index never changes, and the sequences of a
     /// session are committed in order and once.
-    pub(crate) fn on_committed(&mut self, epoch: Epoch, told: &Committed, stored: Option<Bytes>) -> Result<(), String> {
+    pub(crate) fn on_committed(
+        &mut self,
+        epoch: Epoch,
+        told: &Committed,
+        stored: Option<Bytes>,
+    ) -> Result<(), Violation> {
         let index = told.index;
-        let bytes = told.entry.clone().or(stored).ok_or(format!("entry {index} is neither in memory nor stored"))?;
+        let bytes = told
+            .entry
+            .clone()
+            .or(stored)
+            .ok_or_else(|| violation!(Unreadable, "entry {index} is neither in memory nor stored"))?;
         if let Some(nth) = self.forks.iter().position(|fork| fork.epoch > epoch) {
             return self.on_left_behind(nth, index, bytes);
         }
         if let Some(known) = self.log.get(index.0 as usize - 1) {
             let same = record::is_same(known, &bytes);
-            return if same { Ok(()) } else { Err(format!("index {index} was committed twice, differently")) };
+            return if same {
+                Ok(())
+            } else {
+                Err(violation!(ConflictingCommit, "index {index} was committed twice, differently"))
+            };
         }
         if index != self.head().next() {
-            return Err(format!("index {index} is committed after {}", self.head()));
+            return Err(violation!(ConflictingCommit, "index {index} is committed after {}", self.head()));
         }
         self.take(bytes, Some(told))?;
         self.epochs.insert(epoch, self.head());
@@ -266,21 +299,29 @@ impl Oracle {
     }
 
     /// Adds the next entry of the log, and checks the effects that a leader has reported for it.
-    fn take(&mut self, bytes: Bytes, told: Option<&Committed>) -> Result<(), String> {
-        let entry = Entry::decode(&bytes).map_err(|error| error.to_string())?;
+    fn take(&mut self, bytes: Bytes, told: Option<&Committed>) -> Result<(), Violation> {
+        let entry = Entry::decode(&bytes).map_err(malformed)?;
         let index = entry.position.index;
         // The offset of a lost message must not be given to another one, since a consumer may still
         // hold the lost message.
         let again = self.forks.iter().filter(|fork| fork.epoch <= entry.position.epoch && entry.messages > 0);
         if let Some(fork) = again.clone().find(|fork| fork.lost.iter().any(|lost| gives(lost, entry.first_offset))) {
-            return Err(format!("{} is given out again after epoch {}", entry.first_offset, fork.epoch));
+            return Err(violation!(
+                OffsetReused,
+                "{} is given out again after epoch {}",
+                entry.first_offset,
+                fork.epoch
+            ));
+        }
+        if entry.messages > 0 && entry.first_offset < self.queue_state.next_offset() {
+            return Err(violation!(OffsetReused, "entry {index} begins at {}, which is taken", entry.first_offset));
         }
         let mut expected = Committed {
             index,
             time: entry.time,
             expiring: entry.expiring,
             first_offset: entry.first_offset,
-            weights: record::weights(&bytes).map_err(|error| error.to_string())?,
+            weights: record::weights(&bytes).map_err(malformed)?,
             entry: told.and_then(|told| told.entry.clone()),
             confirmed: Vec::new(),
             refused: Vec::new(),
@@ -294,23 +335,23 @@ impl Oracle {
         self.queue_state.apply(&entry, Some(&mut expected));
         let told = told.unwrap_or(&expected);
         if expected != *told {
-            return Err(format!("entry {index} did {told:?} but should have done {expected:?}"));
+            return Err(violation!(WrongState, "entry {index} did {told:?} but should have done {expected:?}"));
         }
-        let messages = record::messages(&bytes).map_err(|error| error.to_string())?;
+        let messages = record::messages(&bytes).map_err(malformed)?;
         let sessions = told.confirmed.iter().flat_map(|(session, runs)| {
             runs.iter().flat_map(|confirm| confirm.first..=confirm.last).map(|sequence| (*session, sequence))
         });
         for ((session, sequence), (offset, message)) in sessions.zip(messages) {
             if message.body != super::publisher::body(&session, sequence) {
-                return Err(format!("{session:?} {sequence} is stored with another message"));
+                return Err(violation!(WrongState, "{session:?} {sequence} is stored with another message"));
             }
             self.ever.insert((session, sequence));
             if self.committed.insert((session, sequence), offset.0).is_some() {
-                return Err(format!("{session:?} {sequence} is in the queue twice"));
+                return Err(violation!(Duplicate, "{session:?} {sequence} is in the queue twice"));
             }
             let highest = self.highest.entry(session).or_default();
             if *highest >= sequence {
-                return Err(format!("{session:?} {sequence} comes after {highest}"));
+                return Err(violation!(OutOfOrder, "{session:?} {sequence} comes after {highest}"));
             }
             *highest = sequence;
         }
@@ -321,23 +362,25 @@ impl Oracle {
 
     /// Promises 4 and 6: a message is settled once and permanently, and each return raises the
     /// delivery count by one.
-    fn count(&mut self, told: &Committed) -> Result<(), String> {
+    fn count(&mut self, told: &Committed) -> Result<(), Violation> {
         let index = told.index;
         for (offset, count) in &told.returned {
             let before = self.returned.insert(offset.0, *count).unwrap_or(0);
             if *count != before + 1 {
-                return Err(format!("entry {index} returns {offset} with count {count} after {before}"));
+                return Err(violation!(WrongCount, "entry {index} returns {offset} with count {count} after {before}"));
             }
         }
         for offset in told.settled.iter().cloned().flatten() {
             if offset >= self.queue_state.next_offset().0 || !self.settled.insert(offset) {
-                return Err(format!("entry {index} settles {offset}, which is not live"));
+                return Err(violation!(SettledTwice, "entry {index} settles {offset}, which is not live"));
             }
             self.gone.insert(offset);
         }
         let now = |offset: u64| told.settled.iter().any(|gone| gone.contains(&offset));
         let revived = told.returned.iter().find(|(offset, _)| self.settled.contains(&offset.0) && !now(offset.0));
-        revived.map_or(Ok(()), |(offset, _)| Err(format!("entry {index} returns {offset}, which is settled")))
+        revived.map_or(Ok(()), |(offset, _)| {
+            Err(violation!(SettledTwice, "entry {index} returns {offset}, which is settled"))
+        })
     }
 
     /// Whether this publish was ever committed, even if an unclean election has dropped it.
@@ -346,40 +389,45 @@ impl Oracle {
     }
 
     /// Promise 1: a confirmed message was committed.
-    pub(crate) fn on_confirmed(&mut self, session: Session, sequence: u64) -> Result<(), String> {
+    pub(crate) fn on_confirmed(&mut self, session: Session, sequence: u64) -> Result<(), Violation> {
         if !self.ever.contains(&(session, sequence)) {
-            return Err(format!("{session:?} {sequence} is confirmed and in no committed entry"));
+            return Err(violation!(FalseConfirm, "{session:?} {sequence} is confirmed and in no committed entry"));
         }
         if !self.confirmed.insert((session, sequence)) {
-            return Err(format!("{session:?} {sequence} is confirmed twice"));
+            return Err(violation!(FalseConfirm, "{session:?} {sequence} is confirmed twice"));
         }
         Ok(())
     }
 
     /// Checks that the replica has applied only committed entries. At the end of the committed log
     /// its state must be the expected one.
-    pub(crate) fn check(&self, who: Process, replica: &Replica, disk: &Disk) -> Result<(), String> {
+    pub(crate) fn check(&self, who: Process, replica: &Replica, disk: &Disk) -> Result<(), Violation> {
         // §3: only messages that were settled permanently may lack their body.
         let live = replica.queue_state().live();
         if let Some(lost) = disk.gone().find(|offset| live.contains(*offset) && !self.gone.contains(offset)) {
-            return Err(format!("{who:?} has {lost} live, and without its body"));
+            return Err(violation!(BodyLost, "{who:?} has {lost} live, and without its body"));
         }
         let applied = replica.queue_state().applied();
         if applied.index > Index(0) && self.position(applied.index) != Some(applied) {
             if self.forks.iter().any(|fork| fork.holds(applied)) {
                 return Ok(());
             }
-            return Err(format!("{who:?} has applied {applied:?}, committed is {:?}", self.position(applied.index)));
+            return Err(violation!(
+                UncommittedApplied,
+                "{who:?} has applied {applied:?}, committed is {:?}",
+                self.position(applied.index)
+            ));
         }
         if applied.index == self.head() && *replica.queue_state() != self.queue_state && replica.is_whole() {
-            return Err(format!(
+            return Err(violation!(
+                WrongState,
                 "{who:?} is at the head with {:?} instead of {:?}",
                 replica.queue_state(),
                 self.queue_state
             ));
         }
         if replica.durable() > replica.last().index {
-            return Err(format!("{who:?} is durable to {} of {:?}", replica.durable(), replica.last()));
+            return Err(violation!(Invariant, "{who:?} is durable to {} of {:?}", replica.durable(), replica.last()));
         }
         Ok(())
     }

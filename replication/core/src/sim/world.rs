@@ -1,7 +1,7 @@
 //! A simulated cluster with replicas of one queue, in one thread. The network loses, doubles,
 //! delays and reorders messages. Nodes crash before any action, and disks lose unsynced writes or
 //! are replaced. The catalog answers late or never, and elections happen on false suspicion. The
-//! seed determines everything.
+//! history determines everything.
 
 mod clients;
 mod driver;
@@ -10,24 +10,28 @@ mod faults;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use warren_history::violation;
+
 use super::QUEUE;
 use super::catalog::Catalog;
 use super::disk::Disk;
+use super::history::{Fault, History, Plan};
 use super::oracle::{Allowed, Oracle};
 use super::publisher::Publisher;
 use super::rng::Rng;
+use super::violation::{Kind, Violation};
 use crate::message::{MirrorMessage, SettleReason};
 use crate::replica::Replica;
 use crate::settings::Settings;
 use crate::step::{Event, Proposal};
-use crate::types::{Assignment, Damage, Epoch, Index, Lag, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
+use crate::types::{Assignment, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
 
 const MILLI: u64 = 1_000;
 /// How many reports to each node are kept, in order to be delivered again.
 const REPORTS: usize = 20;
 
 /// Limits so small that everything happens within seconds.
-fn settings(seed: u64) -> Settings {
+fn settings(history: &History) -> Settings {
     Settings {
         window_bytes: 600,
         catch_up_bytes: 300,
@@ -37,9 +41,7 @@ fn settings(seed: u64) -> Settings {
         read_bytes: 200,
         entry_bytes: 400,
         gather_delay: 5_000,
-        // Half of the runs gather proposals, as real nodes do. In the others each message is an
-        // entry, which shows other faults sooner.
-        gather_bytes: if seed % 2 == 1 { 200 } else { 0 },
+        gather_bytes: if history.gathers { 200 } else { 0 },
         mirror_timeout: 300 * MILLI,
         link_timeout: 100 * MILLI,
         disk_stall_timeout: 400 * MILLI,
@@ -121,7 +123,7 @@ enum What {
         again: Option<u64>,
     },
     Consume,
-    Fault,
+    Fault(Fault),
 }
 
 /// Counts what happened in a run, to check that the simulation exercises the protocol.
@@ -150,23 +152,8 @@ pub(super) struct Tally {
     pub(super) overruled: u64,
 }
 
-/// What may go wrong under the queue's plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rules {
-    /// Nothing: a confirm needs every in-sync member.
-    Sync,
-    /// A confirm needs the leader, and no member may trail too far.
-    Async,
-    /// As `Sync`, but any replica may lead as a last resort.
-    LastResort,
-    /// A confirm means that all in-sync members have received the message. In some runs the plan
-    /// changes between memory and disk.
-    Memory,
-    /// A confirm needs every replica, and one disk at a time silently loses the end of its log, or all of it.
-    LostTail,
-}
-
 pub(super) struct World {
+    history: History,
     rng: Rng,
     now: u64,
     ordinal: u64,
@@ -182,51 +169,30 @@ pub(super) struct World {
     faults: bool,
     /// By epoch: what the election of an unclean leader may lose.
     unclean: BTreeMap<Epoch, Allowed>,
-    /// How often messages are lost and nodes crash in this run (permille).
-    loss: u64,
-    crash: u64,
-    /// How often the controller elects without a reason (permille of its checks).
-    whim: u64,
-    /// How often a message arrives a second time (permille), and how much later at most (ms).
-    echo: (u64, u64),
-    /// Whether bits flip on disks.
-    rots: bool,
-    /// Whether disks lose synced entries, and the node whose disk has lost some and not received them again.
-    loses_tails: bool,
+    /// The node whose disk has lost synced entries and not received them again.
     shortened: Option<usize>,
-    /// Whether the plan asks for memory at first, and whether it changes between memory and disk.
-    memory: bool,
-    wavers: bool,
-    /// In a restless world: the latest reports to each node. They are delivered again when that
-    /// node leads again.
+    /// The latest reports to each node, if the history repeats them.
     reports: Vec<VecDeque<(Process, MirrorMessage)>>,
+    /// A violation that is reported only if the run has no other. Many broken rules cause it first, which would hide their
+    /// own effects.
+    deferred: Option<Violation>,
     pub(super) tally: Tally,
     trace: bool,
 }
 
-type Verdict = Result<(), String>;
+type Verdict = Result<(), Violation>;
 
 impl World {
-    pub(super) fn new(seed: u64, rules: Rules, trace: bool) -> Self {
-        let mut rng = Rng::new(seed);
-        let count = rng.between(if rules == Rules::Async { 2 } else { 3 }, 5);
-        let min_in_sync = rng.between(1, count / 2 + 1) as u32;
-        let catalog = match rules {
-            // This depends on the seed alone, so the random history of the seed does not change.
-            Rules::Sync if seed % 4 == 1 => Catalog::new(count, min_in_sync).manual(),
-            Rules::Sync => Catalog::new(count, min_in_sync),
-            Rules::LostTail => Catalog::new(count, count as u32),
-            Rules::LastResort => Catalog::new(count, min_in_sync).losing(None, true),
-            Rules::Memory => Catalog::new(count, min_in_sync).received(),
-            Rules::Async => {
-                let mut bound = |most: u64| if rng.permille(500) { rng.between(1, most) } else { u64::MAX };
-                let max_lag = Lag { messages: bound(20), bytes: bound(3_000), micros: bound(300 * MILLI) };
-                Catalog::new(count, 1).losing(Some(max_lag), false)
-            }
+    pub(super) fn new(history: &History, trace: bool) -> Self {
+        let catalog = Catalog::new(history.nodes, history.min_in_sync);
+        let catalog = match history.plan {
+            Plan::Sync | Plan::LostTail => catalog,
+            Plan::Manual => catalog.manual(),
+            Plan::Async(max_lag) => catalog.losing(Some(max_lag), false),
+            Plan::LastResort => catalog.losing(None, true),
+            Plan::Memory => catalog.received(),
         };
-        // In some worlds leaders change often, and old messages arrive much later.
-        let restless = rng.permille(250);
-        let settings = settings(seed);
+        let settings = settings(history);
         let nodes = catalog.registered.iter().map(|process| Node {
             process: *process,
             replica: Some(Replica::new(*process, crate::recovery::Recovery::empty(QUEUE), settings.clone())),
@@ -236,7 +202,7 @@ impl World {
             stalled: false,
             cut_from_catalog: false,
         });
-        let publishers: Vec<_> = (0..rng.between(1, 3)).map(Publisher::new).collect();
+        let publishers: Vec<_> = (0..history.publishers).map(Publisher::new).collect();
         let mut world = Self {
             now: 1_000 * MILLI,
             ordinal: 0,
@@ -250,22 +216,13 @@ impl World {
             settings: settings.clone(),
             unclean: BTreeMap::new(),
             faults: true,
-            loss: rng.below(80),
-            crash: rng.below(4),
-            whim: if restless { rng.between(100, 700) } else { 20 },
-            reports: if restless { vec![VecDeque::new(); count as usize] } else { Vec::new() },
-            // This depends on the seed alone, so the histories of other seeds do not change. An
-            // unclean election may leave a single complete copy, and damage to that could not be
-            // repaired.
-            rots: rules == Rules::Sync && seed % 10 == 4,
-            loses_tails: rules == Rules::LostTail,
+            reports: vec![VecDeque::new(); if history.repeats_reports { history.nodes as usize } else { 0 }],
             shortened: None,
-            memory: rules == Rules::Memory,
-            wavers: rules == Rules::Memory && seed % 2 == 1,
-            echo: if restless { (rng.between(50, 400), rng.between(600, 3_000)) } else { (20, 600) },
+            deferred: None,
             tally: Tally::default(),
             trace,
-            rng,
+            rng: Rng::new(history.jitter),
+            history: history.clone(),
         };
         for node in 0..world.nodes.len() {
             world.later(0, 20, What::Tick(node));
@@ -276,20 +233,27 @@ impl World {
         }
         world.later(50, 100, What::Elect { unwilling: None });
         world.later(5, 50, What::Consume);
-        world.later(50, 300, What::Fault);
+        for &(time, fault) in &history.faults {
+            // Without randomness, so that removing a fault does not change the run before it.
+            world.ordinal += 1;
+            world.agenda.insert((world.now + time * MILLI, world.ordinal), What::Fault(fault));
+        }
         world
     }
 
     /// Runs with faults for a while, then without. After that everything must recover.
     pub(super) fn run(&mut self) -> Verdict {
-        let calm = self.now + self.rng.between(2_000, 5_000) * MILLI;
+        let calm = self.now + self.history.duration * MILLI;
         self.run_until(calm, |_| false)?;
         self.heal()?;
         let end = self.now + 15_000 * MILLI;
-        if self.run_until(end, Self::has_converged)? { Ok(()) } else { Err(self.why_not_converged()) }
+        if !self.run_until(end, Self::has_converged)? {
+            return Err(violation!(NoRecovery, "{}", self.why_not_converged()));
+        }
+        self.deferred.take().map_or(Ok(()), Err)
     }
 
-    fn run_until(&mut self, end: u64, done: impl Fn(&Self) -> bool) -> Result<bool, String> {
+    fn run_until(&mut self, end: u64, done: impl Fn(&Self) -> bool) -> Result<bool, Violation> {
         while let Some(next) = self.agenda.first_entry() {
             if next.key().0 > end {
                 return Ok(false);
@@ -397,7 +361,7 @@ impl World {
             What::Send { to, epoch, proposal } => self.receive(to, epoch, proposal),
             What::Answer { epoch, session, confirmed, again } => self.answer(epoch, session, &confirmed, again),
             What::Consume => self.consume(),
-            What::Fault => self.fault(),
+            What::Fault(fault) => self.fault(fault),
         }
     }
 
@@ -410,7 +374,7 @@ impl World {
         let live = self.live();
         let now = self.catalog.now().clone();
         let gone = now.leader.is_none_or(|leader| !live.contains(&leader));
-        let whim = self.faults && self.rng.permille(self.whim);
+        let whim = self.faults && self.rng.permille(self.history.false_elections);
         if unwilling.is_none() {
             self.later(50, 150, What::Elect { unwilling: None });
         }

@@ -67,6 +67,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Options, Queue, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Delivery, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::Purge;
 use warren_replication::recipients::Recorder;
 use warren_replication::types::{
@@ -419,7 +420,7 @@ impl Leader {
     ) -> Option<CatalogRequest> {
         self.usage.auto_delete = auto_delete;
         // Without its session, a held publish that is already in the log would be accepted again.
-        if self.held_publishes.is_empty() {
+        if self.held_publishes.is_empty() || mutation::on(Mutation::EndHeldSessions) {
             self.departed.end_sessions(log, cluster);
             self.senders.end_silent(log, cluster.settings);
         }

@@ -548,6 +548,9 @@ impl LocalQueue {
 
 /// Whether this message may only be sent with a lease (§6.7). That includes reports that must not overtake a delivery.
 pub(crate) fn needs_lease(message: &ToEntry) -> bool {
+    if mutation::on(Mutation::OvertakeDelivery) && matches!(message, ToEntry::Demand { .. }) {
+        return false;
+    }
     matches!(
         message,
         ToEntry::Deliver { .. }

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{MILLI, Node, REPORTS, Verdict, What, World};
+use warren_history::violation;
+
+use super::{Kind, MILLI, Node, Plan, REPORTS, Verdict, What, World};
 use crate::message::MirrorMessage;
 use crate::record;
 use crate::replica::Replica;
@@ -21,8 +23,12 @@ impl World {
         let now = self.clock(node);
         let mut out = Vec::new();
         let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
+        let before = replica.known_epoch();
         replica.step(now, event, &mut out);
-        replica.check_invariants().map_err(|error| error.to_string())?;
+        if replica.known_epoch() < before {
+            return Err(violation!(EpochRegressed, "{node} goes from epoch {before} to {}", replica.known_epoch()));
+        }
+        replica.check_invariants().map_err(|error| violation!(Invariant, "{error}"))?;
         self.carry_out(node, out)
     }
 
@@ -31,7 +37,7 @@ impl World {
         let mut out = Vec::new();
         let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
         replica.seal(now, &mut out);
-        replica.check_invariants().map_err(|error| error.to_string())?;
+        replica.check_invariants().map_err(|error| violation!(Invariant, "{error}"))?;
         self.carry_out(node, out)
     }
 
@@ -40,7 +46,7 @@ impl World {
         let process = self.nodes[node].process;
         let epoch = self.nodes[node].replica.as_ref().map_or(Epoch(0), Replica::known_epoch);
         for action in actions {
-            if self.faults && self.rng.permille(self.crash) {
+            if self.faults && self.rng.permille(self.history.crashes) {
                 self.log(|| format!("{node} crashes before {action:?}"));
                 self.crash(node);
                 return Ok(());
@@ -53,7 +59,13 @@ impl World {
                             self.tally.aside += u64::from(*aside);
                         }
                         Write::Rewrite { entries, .. } => self.tally.compacted += entries.len() as u64,
-                        Write::Install { aside, .. } => self.tally.aside += u64::from(aside.is_some()),
+                        Write::Install { aside, .. } => {
+                            self.tally.aside += u64::from(aside.is_some());
+                            let is_intact = self.shortened != Some(node) && self.nodes[node].disk.is_sound();
+                            if is_intact && self.catalog.now().may_lead(&process.member()) {
+                                return Err(violation!(MemberWiped, "{process:?} under {:?}", self.catalog.now()));
+                            }
+                        }
                         Write::Append { entries, .. } => {
                             for position in entries.iter().filter_map(|entry| record::position(entry).ok()) {
                                 self.oracle.on_appended(position, self.now);
@@ -69,7 +81,12 @@ impl World {
                 }
                 Action::Send { to, message } => {
                     if let Node { replica: Some(replica), disk, .. } = &self.nodes[node] {
-                        disk.answers_for(replica, &message)?;
+                        match disk.answers_for(replica, &message) {
+                            Err(early) if early.kind == Kind::EpochNotDurable => {
+                                self.deferred.get_or_insert(early);
+                            }
+                            verdict => verdict?,
+                        }
                     }
                     self.send(node, to, message);
                 }
@@ -122,7 +139,9 @@ impl World {
                     self.log(|| format!("{node} commits {} in epoch {epoch}", told.index));
                     self.oracle.on_committed(epoch, &told, stored)?;
                     let assignment = self.nodes[node].replica.as_ref().and_then(Replica::assignment);
-                    if self.memory && assignment.is_some_and(|assignment| assignment.durability == Durability::Fsync) {
+                    if self.history.plan == Plan::Memory
+                        && assignment.is_some_and(|assignment| assignment.durability == Durability::Fsync)
+                    {
                         self.oracle.on_synced(epoch, told.index);
                     }
                     for (session, runs) in &told.confirmed {
@@ -131,7 +150,7 @@ impl World {
                 }
                 Action::Repeated { session, confirmed, refused } => {
                     if !refused.is_empty() {
-                        return Err(format!("{session:?} {refused:?} refused, which nobody did"));
+                        return Err(violation!(FalseConfirm, "{session:?} {refused:?} refused, which nobody did"));
                     }
                     self.tally.repeated += 1;
                     self.tell(epoch, session, sequences(&confirmed), None);
@@ -148,8 +167,10 @@ impl World {
                     }
                 }
                 Action::Conflict(_, Conflict::Overruled) => self.tally.overruled += 1,
-                Action::Conflict(_, Conflict::Kept) if self.loses_tails => self.tally.kept += 1,
-                Action::Conflict(from, conflict) => return Err(format!("{node}: {conflict:?} from entry {from} on")),
+                Action::Conflict(_, Conflict::Kept) if self.history.plan == Plan::LostTail => self.tally.kept += 1,
+                Action::Conflict(from, conflict) => {
+                    return Err(violation!(CommitContested, "{node}: {conflict:?} from entry {from} on"));
+                }
             }
         }
         self.check(node)
@@ -158,7 +179,7 @@ impl World {
     fn check(&self, node: usize) -> Verdict {
         let Node { process, replica, disk, .. } = &self.nodes[node];
         if let Some(what) = &disk.wrong {
-            return Err(format!("{process:?}: {what}"));
+            return Err(violation!(BodyLost, "{process:?}: {what}"));
         }
         match replica {
             Some(replica) => self.oracle.check(*process, replica, disk),
@@ -167,7 +188,7 @@ impl World {
     }
 
     pub(super) fn lost(&mut self) -> bool {
-        self.faults && self.rng.permille(self.loss)
+        self.faults && self.rng.permille(self.history.loss)
     }
 
     fn send(&mut self, from: usize, to: NodeId, message: MirrorMessage) {
@@ -189,7 +210,7 @@ impl World {
             reports.truncate(REPORTS - 1);
             reports.push_front((process, message.clone()));
         }
-        let (often, latest) = self.echo;
+        let (often, latest) = (self.history.echoes, self.history.echo_delay);
         if self.faults && self.rng.permille(often) {
             let late = What::Deliver { to: target, from: process, message: message.clone() };
             self.later(1, latest, late);

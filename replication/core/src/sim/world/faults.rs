@@ -1,58 +1,48 @@
 //! The faults of the simulated world, and the recovery from them.
 
 use bytes::Bytes;
+use warren_history::violation;
 
 use super::super::disk::Disk;
 use super::super::publisher::Publisher;
-use super::{Moment, NodeId, QUEUE, Replica, Verdict, What, World};
+use super::{Fault, Kind, Moment, NodeId, Plan, QUEUE, Replica, Verdict, What, World};
 use crate::message::MirrorMessage;
 use crate::step::Event;
-use crate::types::{Durability, Incarnation, Member};
+use crate::types::{Incarnation, Member};
 
 impl World {
-    pub(super) fn fault(&mut self) -> Verdict {
+    pub(super) fn fault(&mut self, fault: Fault) -> Verdict {
         if !self.faults {
             return Ok(());
         }
-        self.later(20, 250, What::Fault);
-        let count = self.nodes.len() as u64;
-        let node = self.rng.below(count) as usize;
-        let other = self.rng.below(count) as usize;
-        if self.catalog.called.is_some() && self.rng.permille(100) {
-            let on = self.rng.permille(700);
-            self.catalog.synchronize(on);
-        }
-        if self.wavers && self.rng.permille(150) {
-            let durability = self.rng.pick(&[Durability::Fsync, Durability::Memory]).copied();
-            self.catalog.put_durability(durability.unwrap_or_default());
-        }
-        match self.rng.below(12) {
-            0 | 1 if self.memory && self.rng.permille(300) => self.stop(node),
-            0 | 1 => self.crash(node),
-            2..=4 => {
-                let down: Vec<usize> = (0..self.nodes.len()).filter(|&nth| self.nodes[nth].replica.is_none()).collect();
-                if let Some(&nth) = self.rng.pick(&down) {
-                    return self.restart(nth);
+        self.log(|| format!("{fault:?}"));
+        match fault {
+            Fault::Crash(node) => self.crash(node),
+            Fault::Stop(node) => self.stop(node),
+            Fault::Restart(first) => {
+                let mut nodes = (first..self.nodes.len()).chain(0..first);
+                if let Some(node) = nodes.find(|node| self.nodes[*node].replica.is_none()) {
+                    return self.restart(node);
                 }
             }
-            5 => {
-                self.blocked.insert((node, other));
-                if self.rng.permille(500) {
-                    self.blocked.insert((other, node));
-                    self.step(node, Event::LinkDown(NodeId(other as u64)))?;
-                }
+            Fault::Block(from, to) => drop(self.blocked.insert((from, to))),
+            Fault::Disconnect(node, other) => {
+                self.blocked.extend([(node, other), (other, node)]);
+                self.step(node, Event::LinkDown(NodeId(other as u64)))?;
             }
-            6 | 7 => {
+            Fault::Reconnect(node, other) => {
                 self.blocked.clear();
                 if self.nodes[other].replica.is_some() {
                     let process = self.nodes[other].process;
                     self.step(node, Event::LinkUp(process))?;
                 }
             }
-            8 => self.nodes[node].cut_from_catalog = true,
-            9 => self.nodes.iter_mut().for_each(|node| node.cut_from_catalog = false),
-            10 => self.nodes[node].stalled = true,
-            _ => self.nodes.iter_mut().for_each(|node| node.stalled = false),
+            Fault::CutFromCatalog(node) => self.nodes[node].cut_from_catalog = true,
+            Fault::ReconnectCatalog => self.nodes.iter_mut().for_each(|node| node.cut_from_catalog = false),
+            Fault::StallDisk(node) => self.nodes[node].stalled = true,
+            Fault::ResumeDisks => self.nodes.iter_mut().for_each(|node| node.stalled = false),
+            Fault::Synchronize(on) => self.catalog.synchronize(on),
+            Fault::Durability(durability) => self.catalog.put_durability(durability),
         }
         Ok(())
     }
@@ -85,13 +75,18 @@ impl World {
         });
         // Only one disk at a time may be damaged.
         let sound = self.nodes.iter().all(|node| node.disk.is_sound());
-        if self.rots && whole && sound && self.rng.permille(400) && self.nodes[node].disk.flip(&mut self.rng) {
+        if self.history.flips_bits
+            && whole
+            && sound
+            && self.rng.permille(400)
+            && self.nodes[node].disk.flip(&mut self.rng)
+        {
             self.tally.flipped += 1;
             self.log(|| format!("a bit flips on the disk of {node}"));
         }
-        if self.loses_tails {
+        if self.history.plan == Plan::LostTail {
             self.shorten(node);
-        } else if whole && !self.wavers && self.rng.permille(100) {
+        } else if whole && !self.history.changes_durability() && self.rng.permille(100) {
             // A proposal of this process that is still in flight could make it the only member.
             let process = self.nodes[node].process;
             self.agenda.retain(|_, what| !matches!(what, What::ProposeIsr { by, .. } if *by == process));
@@ -126,7 +121,8 @@ impl World {
     fn restart(&mut self, node: usize) -> Verdict {
         self.nodes[node].process.boot = self.nodes[node].process.boot.next();
         let process = self.nodes[node].process;
-        let recovery = self.nodes[node].disk.recover(QUEUE, self.now.is_multiple_of(2))?;
+        let recovery = self.nodes[node].disk.recover(QUEUE, self.now.is_multiple_of(2));
+        let recovery = recovery.map_err(|error| violation!(Unreadable, "{process:?}: {error}"))?;
         let replica = Replica::new(process, recovery, self.settings.clone());
         self.catalog.register(process, replica.damage());
         self.log(|| {
@@ -205,7 +201,7 @@ impl World {
     }
 
     pub(super) fn why_not_converged(&self) -> String {
-        let mut text = format!("not converged: {:?}, head {}", self.catalog.now(), self.oracle.head());
+        let mut text = format!("{:?}, head {}", self.catalog.now(), self.oracle.head());
         for node in &self.nodes {
             let Some(replica) = &node.replica else { continue };
             text += &format!(

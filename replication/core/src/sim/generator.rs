@@ -1,0 +1,84 @@
+//! Derives random histories from seeds.
+
+use super::history::{Fault, History, Plan};
+use super::rng::Rng;
+use crate::types::{Durability, Lag};
+
+/// The plans that a test draws its histories from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Family {
+    Sync,
+    Async,
+    LastResort,
+    Memory,
+    LostTail,
+}
+
+pub(crate) fn generate(seed: u64, family: Family) -> History {
+    // The jitter is the seed, and must not repeat these numbers.
+    let mut rng = Rng::new(!seed);
+    let nodes = rng.between(if family == Family::Async { 2 } else { 3 }, 5);
+    let min_in_sync = rng.between(1, nodes / 2 + 1) as u32;
+    let (plan, min_in_sync) = match family {
+        Family::Sync if rng.permille(250) => (Plan::Manual, min_in_sync),
+        Family::Sync => (Plan::Sync, min_in_sync),
+        Family::LastResort => (Plan::LastResort, min_in_sync),
+        Family::Memory => (Plan::Memory, min_in_sync),
+        Family::LostTail => (Plan::LostTail, nodes as u32),
+        Family::Async => {
+            let mut bound = |most: u64| if rng.permille(500) { rng.between(1, most) } else { u64::MAX };
+            (Plan::Async(Lag { messages: bound(20), bytes: bound(3_000), micros: bound(300_000) }), 1)
+        }
+    };
+    // In some histories leaders change often, and old messages arrive much later.
+    let is_restless = rng.permille(250);
+    let mut history = History {
+        jitter: seed,
+        plan,
+        nodes,
+        min_in_sync,
+        // One entry per message exposes other faults sooner.
+        gathers: rng.permille(500),
+        publishers: rng.between(1, 3),
+        loss: rng.below(80),
+        crashes: rng.below(4),
+        false_elections: if is_restless { rng.between(100, 700) } else { 20 },
+        echoes: if is_restless { rng.between(50, 400) } else { 20 },
+        echo_delay: if is_restless { rng.between(600, 3_000) } else { 600 },
+        repeats_reports: is_restless,
+        // An unclean election may leave a single complete replica, and damage to that could not be repaired.
+        flips_bits: family == Family::Sync && rng.permille(100),
+        duration: rng.between(2_000, 5_000),
+        faults: Vec::new(),
+    };
+    let changes_durability = plan == Plan::Memory && rng.permille(500);
+    let mut time = rng.between(50, 300);
+    while time < history.duration {
+        if plan == Plan::Manual && rng.permille(100) {
+            history.faults.push((time, Fault::Synchronize(rng.permille(700))));
+        }
+        if changes_durability && rng.permille(150) {
+            let durability = if rng.permille(500) { Durability::Fsync } else { Durability::Memory };
+            history.faults.push((time, Fault::Durability(durability)));
+        }
+        history.faults.push((time, fault(plan, nodes, &mut rng)));
+        time += rng.between(20, 250);
+    }
+    history
+}
+
+fn fault(plan: Plan, nodes: u64, rng: &mut Rng) -> Fault {
+    let (node, other) = (rng.below(nodes) as usize, rng.below(nodes) as usize);
+    match rng.below(12) {
+        0 | 1 if plan == Plan::Memory && rng.permille(300) => Fault::Stop(node),
+        0 | 1 => Fault::Crash(node),
+        2..=4 => Fault::Restart(node),
+        5 if rng.permille(500) => Fault::Disconnect(node, other),
+        5 => Fault::Block(node, other),
+        6 | 7 => Fault::Reconnect(node, other),
+        8 => Fault::CutFromCatalog(node),
+        9 => Fault::ReconnectCatalog,
+        10 => Fault::StallDisk(node),
+        _ => Fault::ResumeDisks,
+    }
+}

@@ -1,0 +1,106 @@
+//! The complete input of a run. Times are in milliseconds, rates in permille, and nodes count from 0.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Durability, Lag};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// Seeds the delays, the clients, and the events that have a rate.
+    pub(super) jitter: u64,
+    pub(super) plan: Plan,
+    pub(super) nodes: u64,
+    pub(super) min_in_sync: u32,
+    /// Whether leaders gather proposals into one entry, as real nodes do.
+    pub(super) gathers: bool,
+    pub(super) publishers: u64,
+    /// The rate of lost messages.
+    pub(super) loss: u64,
+    /// The rate of actions before which their node crashes.
+    pub(super) crashes: u64,
+    /// The rate of the controller's checks that replace a live leader.
+    pub(super) false_elections: u64,
+    /// The rate of messages that arrive a second time, and the longest delay of the second copy.
+    pub(super) echoes: u64,
+    pub(super) echo_delay: u64,
+    /// Whether a node that leads again receives its old reports again.
+    pub(super) repeats_reports: bool,
+    /// Whether a crash may flip a bit on the disk.
+    pub(super) flips_bits: bool,
+    /// When all faults end.
+    pub(super) duration: u64,
+    pub(super) faults: Vec<(u64, Fault)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Plan {
+    /// A confirm needs every in-sync member.
+    Sync,
+    /// As `Sync`, with manual synchronization.
+    Manual,
+    /// A confirm needs the leader, and no member may trail by more than this.
+    Async(Lag),
+    /// As `Sync`, but any replica may lead as a last resort.
+    LastResort,
+    /// A confirm means that all in-sync members have received the message.
+    Memory,
+    /// As `Sync`, and one disk at a time silently loses the end of its log, or all of it.
+    LostTail,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Fault {
+    Crash(usize),
+    /// A clean shutdown.
+    Stop(usize),
+    /// Restarts this node, or the next one that is down.
+    Restart(usize),
+    /// Silently drops the messages from the first node to the second.
+    Block(usize, usize),
+    /// Blocks both directions, and notifies the first node.
+    Disconnect(usize, usize),
+    /// Ends all blocks, and notifies the first node of its link to the second.
+    Reconnect(usize, usize),
+    CutFromCatalog(usize),
+    ReconnectCatalog,
+    StallDisk(usize),
+    ResumeDisks,
+    /// An operator requests or cancels synchronization.
+    Synchronize(bool),
+    Durability(Durability),
+}
+
+impl History {
+    pub(super) fn changes_durability(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Durability(_)))
+    }
+}
+
+/// Stored histories omit these values, so changing one changes those histories.
+impl Default for History {
+    fn default() -> Self {
+        Self {
+            jitter: 0,
+            plan: Plan::Sync,
+            nodes: 3,
+            min_in_sync: 2,
+            gathers: false,
+            publishers: 1,
+            loss: 0,
+            crashes: 0,
+            false_elections: 0,
+            echoes: 0,
+            echo_delay: 600,
+            repeats_reports: false,
+            flips_bits: false,
+            duration: 5_000,
+            faults: Vec::new(),
+        }
+    }
+}
+
+impl warren_history::History for History {
+    fn with_jitter(&self, jitter: u64) -> Self {
+        Self { jitter, ..self.clone() }
+    }
+}
