@@ -142,11 +142,12 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
     let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
     let identity = identity::establish(&db, data, &options.node, was_used)?;
     [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family))?;
+    let clean = identity::clean(&db)?;
+    // The batches in the frames refer to the column family that a rebuild replaces.
+    segments::replay(&directory, &db)?;
     rebuild::run_if_due(&mut db, data, &log)?;
     let db = Arc::new(db);
     let watchdog = Watchdog::start(Arc::clone(&db))?;
-    let clean = identity::clean(&db)?;
-    segments::replay(&directory, &db)?;
     let segments = Segments::open(&directory, options.segment_bytes, &db, is_disk_low)?;
     if options.keeps_reserve {
         reserve::restore(data, true)?;

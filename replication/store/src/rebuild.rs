@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{DB, Options, SstFileWriter};
 
-use crate::database::{LOG, TABLE_BYTES, column};
+use crate::database::{LOG, META, TABLE_BYTES, column};
 use crate::error::{StoreError, is_table_damage};
 use crate::files::{list, sync_directory};
 use crate::keys::{Stored, entry_key, location_key};
@@ -58,6 +58,8 @@ pub(crate) fn open_database(
 pub(crate) fn run_if_due(db: &mut DB, data: &Path, options: &Options) -> Result<(), StoreError> {
     let (due, complete) = (data.join(DUE), data.join(COMPLETE));
     if due.is_dir() && !complete.is_dir() {
+        // Replayed frames must not depend on the write-ahead log; see `open_database`.
+        db.flush_cf(column(db, META)?)?;
         tracing::warn!("a table of the database is damaged; copying the readable entries to new tables");
         clear(&due)?;
         copy(db, data, options).or_else(|error| clear(&due).and(Err(error)))?;

@@ -69,6 +69,15 @@ fn commits_that_rocksdb_has_lost_are_replayed_from_their_frames() {
 }
 
 #[test]
+fn frames_are_replayed_although_a_rebuild_is_due() {
+    let lost = after_power_loss(&[]);
+    fs::create_dir(lost.path().join("rebuild")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(indices(&*start(lost.path())), [1, 2, 3, 4]);
+    }
+}
+
+#[test]
 fn a_torn_frame_is_not_replayed() {
     // In the header, the entry and the batch of the fourth frame.
     for at in [6, 9_000, 17_660] {
