@@ -307,6 +307,11 @@ impl Assignment {
         self.replicas.contains(&member.node) || self.may_lead(&member)
     }
 
+    /// The damage of the queue's replicas. A node also reports that of a copy which it only retains (§6.6).
+    pub fn damaged_replicas(&self) -> impl Iterator<Item = (&Process, &Damage)> {
+        self.damaged.iter().filter(|(process, _)| self.keeps(process.member()))
+    }
+
     /// Whether this process can read all of its copy, as far as the catalog knows (§5.4). Otherwise
     /// it must not be elected.
     #[must_use]

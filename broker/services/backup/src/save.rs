@@ -149,7 +149,7 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
 
 /// Why a queue without a leader cannot be read.
 fn down_reason(catalog: &State, queue: &Queue) -> String {
-    let damaged = queue.assignment.damaged.iter().filter(|(_, damage)| !damage.unsynced);
+    let damaged = queue.assignment.damaged_replicas().filter(|(_, damage)| !damage.unsynced);
     let damaged: Vec<String> = damaged.map(|(process, _)| node_name(catalog, process.node)).collect();
     match damaged.is_empty() {
         true => "it is down: it has no leader".to_owned(),

@@ -1,7 +1,7 @@
 //! Damaged copies (§5.4).
 
 use super::*;
-use warren_replication::types::{Damage, Index};
+use warren_replication::types::{Assignment, Damage, Index};
 
 fn damaged(queue: QueueId, process: Process, damage: Option<Damage>) -> Command {
     Command::Damaged { queue, process, damage }
@@ -15,6 +15,17 @@ fn mirrored() -> (World, QueueId) {
     let id = world.declare(durable("q"));
     assert_eq!(world.shape(id), "1 [1 2 3] {1 2 3} {}");
     (world, id)
+}
+
+#[test]
+fn the_damage_of_a_retained_copy_is_not_that_of_a_replica() {
+    let (mut world, id) = mirrored();
+    world.ok(damaged(id, process(3, 1), ENTRY));
+    let mut assignment = Assignment::clone(&world.queue(id).assignment);
+    assert_eq!(assignment.damaged_replicas().count(), 1);
+    assignment.replicas.pop();
+    assignment.isr.remove(&process(3, 1).member());
+    assert_eq!(assignment.damaged_replicas().count(), 0);
 }
 
 #[test]

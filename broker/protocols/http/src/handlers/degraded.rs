@@ -83,7 +83,7 @@ fn queues(api: &Api, user: &User) -> UnwellQueues {
         let is_short = assignment.isr.len() < assignment.min_in_sync as usize;
         let is_unclean = queue.takeover.is_some();
         // A replica that only lacks writes that had not reached the disk is not damaged (§5.7).
-        let is_damaged = assignment.damaged.values().any(|damage| !damage.unsynced);
+        let is_damaged = assignment.damaged_replicas().any(|(_, damage)| !damage.unsynced);
         if !(assignment.leader.is_none() || is_short || is_behind || is_unclean || is_damaged)
             || !user.sees(&catalog, &queue.vhost)
         {

@@ -123,7 +123,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
         why.push(format!("the queue is moving off {leaving} once its new replicas are in sync"));
     }
     why.extend(stands_in(catalog, queue));
-    why.extend(assignment.damaged.iter().map(|(process, damage)| damaged(*damage, &name(process.node))));
+    why.extend(assignment.damaged_replicas().map(|(process, damage)| damaged(*damage, &name(process.node))));
     why.retain(|why| !why.is_empty());
     let blank = LocalQueue::default();
     let local = local.and_then(Result::ok).unwrap_or(&blank);
@@ -227,7 +227,7 @@ fn damaged(Damage { entry, lost, unsynced }: Damage, node: &str) -> String {
 /// Says why a queue has no leader: it waits for a node that certainly has all of it (§6.3).
 fn why_down(catalog: &State, queue: &Queue) -> String {
     let assignment = &queue.assignment;
-    let mut damaged = assignment.damaged.keys().map(|process| process.member());
+    let mut damaged = assignment.damaged_replicas().map(|(process, _)| process.member());
     if damaged.any(|member| assignment.isr.contains(&member) || assignment.eligible.contains(&member)) {
         return "the only in-sync replica is damaged on disk: restore its files, or start another node that has \
                 a replica"
