@@ -14,7 +14,7 @@ WORKSPACE := --locked --workspace
 DEBUG := $(CARGO_TARGET_DIR)/debug
 
 # The suites of `make test`. Within each lane of the runner they start in this order, so the longest come first.
-SUITES := rust doctests lint spring pika-queues pika-failover page pika-links packages authorization delivery \
+SUITES := rust doctests lint spring pika-queues pika-failover page pika-links chaos packages authorization delivery \
 	authentication drop-in drill conformance-recorded ctl manual kafka stream mqtt stomp amqp10 conversions modes clients fuzz alerts
 RUN_SUITES = tests/suites/run.py "$(WARREN)" $(JOBS)
 JOBS ?= 4
@@ -63,14 +63,25 @@ test: format ## Run everything that CI runs (JOBS=4 suites at a time)
 	@echo "test result: ok. everything that make test runs has passed"
 
 .PHONY: soak
-soak: ## Run the long versions of the simulations, mutation tests, fuzzers, Spring tests and delivery drills, and build the API documentation
+soak: soak-simulations soak-store soak-chaos soak-protocols soak-fuzz docs ## Run the long tests; each prerequisite can run alone
+
+.PHONY: soak-simulations soak-store soak-chaos soak-protocols soak-fuzz
+soak-simulations: prerequisites
 	WARREN_SEEDS=10000 $(CARGO) test $(WORKSPACE) --lib -- sim::
 	$(MAKE) simulate SEEDS=20000
-	WARREN_RULE=all $(CARGO) test $(WORKSPACE) --test sim -- proof::
-	$(MAKE) docs
-	$(MAKE) fuzz TIME=5m
+soak-store: prerequisites
+	@deploy/prerequisites.sh rust
+	WARREN_FAULTS=all $(CARGO) test $(WORKSPACE) --test suite -- faults::
+soak-chaos: build
+	@deploy/prerequisites.sh drills
+	"$(WARREN)" drill chaos --seeds 20
+	"$(WARREN)" drill chaos --seeds 3 --upgrade-from "$$(tests/earlier.sh $(FROM))"
+soak-protocols:
+	$(MAKE) jms kafka-exactly-once kafka-drill mqtt-drill upgrade
 	$(MAKE) spring SOAK=1
 	$(MAKE) delivery TIME=5m
+soak-fuzz:
+	$(MAKE) fuzz TIME=5m
 
 .PHONY: format
 format: ## Check code formatting
@@ -367,6 +378,13 @@ spring: build test-programs ## Test the Spring starter and Spring AMQP with Spri
 drill: build ## Run a selection of failure drills
 	@deploy/prerequisites.sh drills
 	tests/drill.sh "$(WARREN)"
+
+.PHONY: chaos
+chaos: build ## Run one seed of the chaos drill, and the schedules in tests/chaos
+	@deploy/prerequisites.sh drills
+	"$(WARREN)" drill chaos --shrink 0 --seed 142 --topology three-nodes \
+		--workloads queues,idle,large,features,stomp,amqp10,stream,kafka,mqtt
+	for schedule in tests/chaos/*.toml; do "$(WARREN)" drill chaos --shrink 0 --replay "$$schedule"; done
 
 .PHONY: delivery
 delivery: build test-programs ## Check that each committed row has one effect while processes are killed (TIME=10s, SEED=1)

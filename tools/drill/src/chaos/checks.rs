@@ -90,8 +90,10 @@ impl Site {
         if self.is_shrinking {
             let last = self.node(self.nodes().len() - 1).name.clone();
             let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
-            // A node that has not joined yet is missing from the list too, but keeps running.
-            if view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) && self.exited().contains(&last) {
+            // A node that has not joined yet is missing from the list too. One that missed its removal keeps running.
+            let log = std::fs::read(self.node(self.nodes().len() - 1).log_file()).unwrap_or_default();
+            let has_joined = String::from_utf8_lossy(&log).contains("serving node=") || self.exited().contains(&last);
+            if has_joined && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
                 self.local.discard_last()?;
                 self.is_shrinking = false;
             } else {
@@ -199,7 +201,7 @@ impl Run<'_> {
                 }
                 state = state.and(recovered);
             }
-            Ok(state)
+            Ok(state.and_then(|()| self.complete_switchover()))
         })?;
         for site in &mut self.sites {
             chaos.eventually("an acknowledged definition", || Ok(site.check_definitions()))?;
@@ -207,6 +209,18 @@ impl Run<'_> {
             (site.damaged, site.is_applying) = (None, false);
         }
         self.publish_endpoints();
+        Ok(())
+    }
+
+    /// Repeats a switchover that a fault has interrupted, which leaves both sites passive.
+    fn complete_switchover(&self) -> Result<(), String> {
+        let ([east, west], Topology::Standby) = (&self.sites[..], self.schedule.topology) else { return Ok(()) };
+        for (site, other) in [(east, west), (west, east)] {
+            let view: Value = site.client(0).get("/api/standby", &[]).map_err(|error| error.to_string())?;
+            if view["role"] == "stepped-down" {
+                return other.run(&["standby", "take-over"]).and(Err("a site has stepped down".to_owned()));
+            }
+        }
         Ok(())
     }
 

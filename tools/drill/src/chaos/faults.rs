@@ -96,7 +96,7 @@ impl Run<'_> {
         }
         let site = &mut self.sites[step.site];
         // If all nodes crash, no running leader knows what the damaged node had.
-        let crashed = if step.choice % 2 == 0 { site.names() } else { vec![node.clone()] };
+        let crashed = if step.choice.is_multiple_of(2) { site.names() } else { vec![node.clone()] };
         crashed.iter().try_for_each(|node| site.kill(node))?;
         site.local.inject(&damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed)))?;
         site.expect_disk_errors(&node);
