@@ -382,9 +382,7 @@ drill: build ## Run a selection of failure drills
 .PHONY: chaos
 chaos: build ## Run one seed of the chaos drill, and the schedules in tests/chaos
 	@deploy/prerequisites.sh drills
-	"$(WARREN)" drill chaos --shrink 0 --seed 142 --topology three-nodes \
-		--workloads queues,idle,large,features,stomp,amqp10,stream,kafka,mqtt
-	for schedule in tests/chaos/*.toml; do "$(WARREN)" drill chaos --shrink 0 --replay "$$schedule"; done
+	tests/chaos/run.sh "$(WARREN)"
 
 .PHONY: delivery
 delivery: build test-programs ## Check that each committed row has one effect while processes are killed (TIME=10s, SEED=1)
