@@ -110,7 +110,7 @@ impl Timeline<'_> {
             35..55 => {
                 let policy = policies::next(&self.policy, self.family, self.nodes(time), self.rng);
                 if self.rng.percent(50) {
-                    // Nodes that apply the catalog late learn of both changes at once.
+                    // Nodes that apply the catalog late learn of both changes together.
                     self.faults.push((time + self.rng.between(10, 600), Fault::Policy(self.policy.clone())));
                 } else {
                     self.policy = policy.clone();

@@ -57,7 +57,7 @@ pub(super) fn next(current: &Mode, family: Family, nodes: u64, rng: &mut Rng) ->
 }
 
 /// Changes a policy so that it may lose messages: backups trail; or any replica may lead after
-/// some time, or at once when the last leader's node stops (§4.2, §6.3).
+/// some time, or immediately when the last leader's node stops (§4.2, §6.3).
 fn loosen(mode: &mut Mode, nodes: Vec<String>, rng: &mut Rng) {
     let unclean_after = rng.pick(&[None, None, Some(0), Some(500), Some(3_000)]).flatten();
     let always = rng.percent(30);
