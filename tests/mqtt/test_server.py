@@ -106,6 +106,12 @@ class Server(OnOneNode):
         self.assertEqual(subscriber.payloads(1), [payload + b"!"])
         client.publish(t.topic, retain=True)
 
+    def test_an_acknowledged_deletion_makes_room_at_once(self):
+        client, payload = self.t.connect(), bytes(2500)
+        for number in range(300):
+            client.publish(f"{self.t.name}/{number}", payload, retain=True)
+            client.publish(f"{self.t.name}/{number}", retain=True)
+
     def test_a_full_queue_is_never_acknowledged(self):
         channel = self.api.channel()
         channel.queue_declare("full", durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})

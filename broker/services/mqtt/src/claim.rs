@@ -228,6 +228,13 @@ impl Claim {
         _ = if is_subscribed { direct.insert(filter.into()) } else { direct.remove(filter) };
     }
 
+    /// Whether [`Self::retain`] would accept the message now. This node may not have applied an acknowledged deletion
+    /// yet, so call [`Self::sync`] before a message is rejected.
+    #[must_use]
+    pub fn has_room_for(&self, publication: &Publication<'_>) -> bool {
+        self.0.follower.has_room_for(publication)
+    }
+
     /// Replaces the topic's retained message, or deletes it if the payload is empty. The changes are stored in the order of
     /// the calls, and the result is ready when this one is committed. The caller checks permissions and alarms, and limits
     /// the changes in flight.

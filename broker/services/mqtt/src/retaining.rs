@@ -23,6 +23,11 @@ pub(crate) enum Source {
 }
 
 impl Follower {
+    /// Whether the message fits under the limit, according to this node's copy of the state.
+    pub(crate) fn has_room_for(&self, publication: &Publication<'_>) -> bool {
+        self.state.read().retained.has_room_for(publication, self.node.settings.max_retained_size)
+    }
+
     /// The messages to append for a retained message. Append them before those of the client's next call. `id` must be
     /// above that of the connection's earlier publishes; a will is stored only once for an `id`.
     ///
@@ -36,7 +41,7 @@ impl Follower {
         publication: &Publication<'_>,
     ) -> Result<Vec<Message>, StateError> {
         let (vhost, limit, lineage) = (&self.vhost, self.node.settings.max_retained_size, self.owner.lineage);
-        if !self.state.read().retained.has_room_for(publication, limit) {
+        if !self.has_room_for(publication) {
             self.node.counters.retained_rejected.fetch_add(1, Relaxed);
             return Err(StateError::RetainedLimit(format!(
                 "the retained messages of vhost '{vhost}' would exceed mqtt.max-retained-size of {limit} bytes"

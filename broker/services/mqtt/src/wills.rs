@@ -52,6 +52,11 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
     if publishing.is_empty() {
         return Ok(records);
     }
+    let lacks_room = |encoded| Publication::parse(encoded).is_some_and(|it| it.retain && !follower.has_room_for(&it));
+    if publishing.iter().any(|(_, _, encoded, _)| lacks_room(encoded)) {
+        // A deletion may be committed, but not applied yet.
+        follower.sync().await?;
+    }
     // As for any publish, a retained message is committed before it is routed.
     let mut retained = Vec::new();
     for (client_id, will, encoded, _) in &publishing {

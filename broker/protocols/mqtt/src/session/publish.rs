@@ -102,7 +102,9 @@ impl Session {
             payload: &publish.payload,
         };
         let answer = Answer { id, qos, reason: Reason::SUCCESS, after: Ticket::default() };
-        if publish.retain || qos == QoS::ExactlyOnce {
+        if publish.retain {
+            self.state.steps.push_back(Step::Retain(answer, publication.encode()));
+        } else if qos == QoS::ExactlyOnce {
             self.state.steps.push_back(Step::Prepare(answer, publication.encode()));
         } else if !inbound.held.is_empty() || !self.route(answer, publication, false)? {
             self.inbound.hold(Held {

@@ -6,6 +6,7 @@ use warren_broker::mqtt::Subscriber;
 use warren_clients::ChannelError;
 use warren_clients::channel::{Channel, Consume, Delete};
 use warren_clients::context::Context;
+use warren_convert::mqtt::Publication;
 use warren_mqtt::Packet;
 use warren_mqtt_state::queues;
 
@@ -20,6 +21,8 @@ use crate::subscriptions::{Options, Path, group_tag, is_shared};
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
+    /// Updates this node's retained messages if they leave no room for this one, and then prepares it.
+    Retain(Answer, Bytes),
     /// Starts the commits of a retained or QoS 2 publish.
     Prepare(Answer, Bytes),
     CreateQueue,
@@ -61,6 +64,13 @@ pub(super) enum OnFailure {
 impl Session {
     pub(super) fn run_step(&mut self, step: Step) -> Result<(), Fault> {
         match step {
+            Step::Retain(answer, publication) => {
+                if Publication::parse(&publication).is_none_or(|it| self.claim.has_room_for(&it)) {
+                    self.prepare(answer, publication)?;
+                } else {
+                    self.state.push_steps([Step::AwaitRetained, Step::Prepare(answer, publication)]);
+                }
+            }
             Step::Prepare(answer, publication) => self.prepare(answer, publication)?,
             Step::CreateQueue => {
                 let (bindings, is_persistent) = (self.bindings(true), self.is_persistent);
