@@ -48,7 +48,10 @@ pub(crate) async fn join(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Res
             belong(core, draw()).await?;
         }
     }
-    register(core, damaged).await?;
+    tokio::select! {
+        registered = register(core, damaged) => registered?,
+        why = core.removed() => return Err(MembershipError::Refused(why)),
+    }
     core.waiting.end();
     if new {
         await_company(core).await;

@@ -38,6 +38,7 @@ mod propose;
 mod raft;
 mod raft_leader;
 mod recover;
+mod removal;
 mod rollback;
 mod service;
 mod start;
@@ -411,13 +412,20 @@ impl Membership {
         balancer::conditions(&self.inner.core)
     }
 
-    /// Returns when this node is decommissioned and has no replicas left. It must stop then.
+    /// Returns when this node is decommissioned and has no replicas left, or was removed while it was unreachable. It
+    /// must stop then.
     pub async fn dismissed(&self) {
         let (mut applied, node) = (self.applied(), self.process().node);
-        while !self.state().balancing().is_dismissed(node) {
-            if applied.changed().await.is_err() {
-                std::future::pending::<()>().await;
+        let emptied = async {
+            while !self.state().balancing().is_dismissed(node) {
+                if applied.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
             }
+        };
+        tokio::select! {
+            () = emptied => {}
+            _ = self.inner.core.removed() => {}
         }
     }
 

@@ -187,6 +187,14 @@ impl Catalog for Service {
         Ok(Response::new(JoinReply { cluster: cluster.0 }))
     }
 
+    async fn check_member(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {
+        let (process, header) = from_wire(Some(request.into_inner()))?;
+        // A node of another cluster may have taken over this address, and its refusal must not count.
+        self.check(header).map_err(failed)?;
+        self.core.check_member(process)?;
+        Ok(Response::new(Nothing {}))
+    }
+
     async fn may_form(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {
         let (process, header) = from_wire(Some(request.into_inner()))?;
         self.addressed(header)?;

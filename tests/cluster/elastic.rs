@@ -1,5 +1,6 @@
 //! Replicas move to nodes that join, and off nodes that leave or stay down.
 
+use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use warren_tests::processes::{Cluster, Node, eventually, warren};
 
@@ -98,4 +99,27 @@ fn replicas_move_to_a_new_node_and_off_a_dead_one_automatically() {
     assert_eq!(await_replicas(&cluster, Node(1), &[6; 4])["rebalance"]["automatic"], true);
     cluster.kill(Node(2));
     assert_eq!(await_replicas(&cluster, Node(1), &[8, 0, 8, 8])["lost"][0], "node-2");
+}
+
+/// Raft no longer tells a removed node anything, and the leader that it remembers may have stepped down.
+#[test]
+fn a_node_that_was_removed_in_its_absence_stops() {
+    let mut cluster = Cluster::start(3);
+    add_fourth_node(&cluster, &[]);
+    let (leader, pid) = (controller(&cluster), cluster.pid(Node(4)).unwrap());
+    kill_process(pid, Signal::STOP).unwrap();
+    eventually("removed", || match run(&cluster, Node(1), "node delete node-4") {
+        (true, _) => Ok(()),
+        (false, output) => Err(output),
+    });
+    cluster.kill(leader);
+    cluster.restart(leader);
+    kill_process(pid, Signal::CONT).unwrap();
+    eventually("stopped", || cluster.pid(Node(4)).map_or(Ok(()), |_| Err("it runs".to_owned())));
+
+    cluster.kill(leader);
+    let mut returned = cluster.server(Node(4)).spawn().unwrap();
+    let status = eventually("refused", || returned.try_wait().unwrap().ok_or_else(|| "it runs".to_owned()));
+    let log = std::fs::read_to_string(cluster.node_path(Node(4)).join("log")).unwrap();
+    assert!(!status.success() && log.contains("is obsolete"), "{log}");
 }

@@ -393,7 +393,7 @@ async fn serve(
     let ended = tokio::select! {
         _ = &mut stop => Ok(()),
         () = membership.dismissed() => {
-            info!("this node is decommissioned and leaves the cluster; empty its data directory before reusing it");
+            info!("this node is decommissioned or removed, and stops; empty its data directory before reusing it");
             Ok(())
         }
         reason = membership.failed() => Err(NodeError::Catalog(reason)),

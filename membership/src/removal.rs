@@ -1,0 +1,57 @@
+//! How a node learns that the cluster has removed it in its absence. Raft no longer replicates to such a node, so its own
+//! catalog never shows the removal.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use warren_replication::types::Process;
+
+use crate::clock;
+use crate::core::Core;
+use crate::raft_leader::Denied;
+use crate::service::to_wire;
+
+/// How often a node without a lease asks the other nodes, and how long it waits for each.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// Refuses a process whose disk is retired. Retirement is permanent, so even an outdated catalog is evidence of it.
+    pub(crate) fn check_member(&self, process: Process) -> Result<(), Denied> {
+        if self.catalog.state().retired().any(|disk| disk == process.member()) {
+            return Err(Denied::Refused(
+                "its data directory is obsolete: the node was removed, or has rejoined with another directory; empty it \
+                 to join again"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the reason once another node of this cluster reports that this node's disk is retired.
+    pub(crate) async fn removed(&self) -> String {
+        loop {
+            sleep(INTERVAL).await;
+            if *self.lease.borrow() <= clock::now()
+                && let Some(why) = self.ask_about_removal().await
+            {
+                return why;
+            }
+        }
+    }
+
+    async fn ask_about_removal(&self) -> Option<String> {
+        let roster = self.gossip()?.roster().borrow().clone();
+        let records = roster.values().map(|seen| &seen.record);
+        for record in records.filter(|record| record.cluster() == self.peers.cluster()) {
+            let node = record.process().node;
+            let Some(mut client) = self.peers.client(node).ok().filter(|_| node != self.node()) else { continue };
+            let request = to_wire(self.process, Some(self.peers.header(node)));
+            if let Ok(Err(status)) = timeout(INTERVAL, client.check_member(request)).await
+                && let Denied::Refused(why) = Denied::from(status)
+            {
+                return Some(why);
+            }
+        }
+        None
+    }
+}
