@@ -159,3 +159,10 @@ groups:
         annotations:
           summary: "Standby replication is stalled on {{ $labels.node }}"
           runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
+      - alert: WarrenSwitchoverIsIncomplete
+        expr: max by (job) (warren_node_alarm{alarm="stepped-down"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The site has stepped down, and has not become a standby
+          runbook: "Run `warren standby take-over` at the standby, or `warren standby take-over --force` at this site."

@@ -132,3 +132,17 @@ tests:
               summary: Standby replication is stalled on b
               runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
       - {eval_time: 4m, alertname: WarrenStandbyIsStalled, exp_alerts: []}
+
+  - name: a site stays stepped down
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="a", alarm="stepped-down"}', values: 1 1 1 1}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: WarrenSwitchoverIsIncomplete, exp_alerts: []}
+      - eval_time: 3m
+        alertname: WarrenSwitchoverIsIncomplete
+        exp_alerts:
+          - exp_labels: {severity: critical, job: warren}
+            exp_annotations:
+              summary: The site has stepped down, and has not become a standby
+              runbook: "Run `warren standby take-over` at the standby, or `warren standby take-over --force` at this site."

@@ -308,6 +308,15 @@ class Standby(unittest.TestCase):
         has(paris, due=0, moved=1, later=0)
         self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
 
+    def test_a_site_that_stays_stepped_down_is_not_healthy(self):
+        berlin, paris, _ = self.behind_by(3)
+        with subprocess.Popen([WARREN, "standby", "take-over", "--node", paris.nodes[0].http], stderr=subprocess.DEVNULL):
+            eventually("stepped down", lambda: view(berlin)["role"] == "stepped-down")
+            kill(paris)
+        eventually("reported", lambda: "has an alarm: stepped-down" in command(berlin, "status", "--strict").stdout)
+        standby(berlin, "take-over", "--force")
+        eventually("healthy", lambda: command(berlin, "status", "--strict").returncode == 0)
+
     def test_the_active_site_serves_again_if_the_rest_does_not_come(self):
         berlin, paris, channel = self.behind_by(3)
         self.assertEqual(command(paris, "standby", "take-over").returncode, 1)

@@ -17,6 +17,9 @@ use crate::stall::Stall;
 
 /// How often a node checks for a stall.
 const STALL_CHECK: Duration = Duration::from_secs(1);
+/// The alarm of a site that waits for its standby to take over.
+const STEPPED_DOWN: &str = "stepped-down: this site serves no clients; if its standby has not taken over, run \
+                            `warren standby take-over` there";
 
 /// A periodic task of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,18 +79,19 @@ pub(crate) async fn overall(service: &Standby, peers: &dyn Peers) -> Overall {
 }
 
 impl Standby {
-    /// Sets `alarm` while this site is a standby and this node's replication is stalled, until the task is dropped.
+    /// Sets `alarm` while this node's replication is stalled or the site has stepped down, until the task is dropped.
     pub async fn watch_for_stalls(&self, alarm: watch::Sender<Option<String>>) {
         loop {
-            let is_standby = Site::of(&self.cluster.catalog()).role == Role::Standby;
+            let role = Site::of(&self.cluster.catalog()).role;
             let is_failing = self.progress.problems.lock().contains_key(&Task::Site);
-            let why = if is_standby {
+            let why = if role == Role::Standby {
                 self.progress.stall.lock().check(Instant::now(), is_failing)
             } else {
                 *self.progress.stall.lock() = Stall::default();
                 None
             };
-            alarm.send_replace(why.map(|why| format!("standby-stalled: {why} (see `warren standby status`)")));
+            let stalled = why.map(|why| format!("standby-stalled: {why} (see `warren standby status`)"));
+            alarm.send_replace(stalled.or_else(|| (role == Role::SteppedDown).then(|| STEPPED_DOWN.to_owned())));
             tokio::time::sleep(STALL_CHECK).await;
         }
     }

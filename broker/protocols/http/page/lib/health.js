@@ -113,7 +113,8 @@ function findings(view, unwell, broken, site) {
           'Publishers are throttled by backup lag',
           `${more ? `${more}. ` : ''}Check the load on the backup node, or raise max-lag in the policy.`,
         );
-      else warn(`Alarm on ${node.name}: ${alarm}`, 'See the node’s log for details.');
+      // A site that has stepped down has one finding for all its nodes.
+      else if (kind !== 'stepped-down') warn(`Alarm on ${node.name}: ${alarm}`, 'See the node’s log for details.');
     }
   }
   for (const name of down) {
