@@ -1,11 +1,20 @@
 //! A machine that runs out of a resource: no node ends because of it.
 
+use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use warren_tests::processes::{Cluster, Node, eventually};
 
 use crate::restarting::fill;
+
+fn with_file_limit(cluster: &Cluster, files: usize) -> Command {
+    let (server, mut limited) = (cluster.server(Node(1)), Command::new("sh"));
+    limited.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
+    limited.arg(server.get_program()).args(server.get_args());
+    limited
+}
 
 /// However many connections clients open, the store and the other nodes can still open files.
 /// Clients that come when there is room again are served.
@@ -13,10 +22,7 @@ use crate::restarting::fill;
 fn clients_take_only_their_share_of_few_files() {
     let cluster = Cluster::start_with(1, &["--set", "amqp.handshake-timeout=2s"]);
     assert!(cluster.down());
-    let server = cluster.server(Node(1));
-    let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -n 256 && exec \"$0\" \"$@\""]).arg(server.get_program()).args(server.get_args());
-    let mut running = limited.spawn().unwrap();
+    let mut running = with_file_limit(&cluster, 256).spawn().unwrap();
     eventually("serving", || cluster.text(Node(1), "/health"));
     let address = cluster.setting(Node(1), "amqp", "listen");
     let clients: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&address).unwrap()).collect();
@@ -38,4 +44,20 @@ fn clients_take_only_their_share_of_few_files() {
     drop(clients);
     assert!(cluster.down());
     assert!(running.wait().unwrap().success());
+}
+
+/// With this few files, the node cannot open its listeners and restarts itself once per second.
+#[test]
+fn a_node_that_restarts_itself_obeys_sigterm() {
+    let cluster = Cluster::start(1);
+    assert!(cluster.down());
+    let mut running = with_file_limit(&cluster, 12).stderr(Stdio::piped()).spawn().unwrap();
+    let mut log = BufReader::new(running.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(log.any(|line| line.contains("restarting the node")));
+    kill_process(Pid::from_child(&running), Signal::TERM).unwrap();
+    // A slow test may signal after the next start has begun.
+    let restarts = log.filter(|line| line.contains("restarting the node")).take(3).count();
+    running.kill().unwrap();
+    running.wait().unwrap();
+    assert!(restarts < 3);
 }
