@@ -90,10 +90,8 @@ impl Site {
         if self.is_shrinking {
             let last = self.node(self.nodes().len() - 1).name.clone();
             let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
-            // A node that has not joined yet is missing from the list too. One that missed its removal keeps running.
-            let log = std::fs::read(self.node(self.nodes().len() - 1).log_file()).unwrap_or_default();
-            let has_joined = String::from_utf8_lossy(&log).contains("serving node=") || self.exited().contains(&last);
-            if has_joined && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
+            // A node that has not joined yet is missing from the list too, but only a removed one stops.
+            if self.exited().contains(&last) && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
                 self.local.discard_last()?;
                 self.is_shrinking = false;
             } else {
@@ -201,7 +199,7 @@ impl Run<'_> {
                 }
                 state = state.and(recovered);
             }
-            Ok(state.and_then(|()| self.complete_switchover()))
+            Ok(self.complete_switchover().and(state))
         })?;
         for site in &mut self.sites {
             chaos.eventually("an acknowledged definition", || Ok(site.check_definitions()))?;
@@ -213,8 +211,12 @@ impl Run<'_> {
     }
 
     /// Repeats a switchover that a fault has interrupted, which leaves both sites passive.
-    fn complete_switchover(&self) -> Result<(), String> {
+    fn complete_switchover(&mut self) -> Result<(), String> {
+        let is_operating = self.sites.iter_mut().any(Site::has_commands);
         let ([east, west], Topology::Standby) = (&self.sites[..], self.schedule.topology) else { return Ok(()) };
+        if is_operating {
+            return Ok(());
+        }
         for (site, other) in [(east, west), (west, east)] {
             let view: Value = site.client(0).get("/api/standby", &[]).map_err(|error| error.to_string())?;
             if view["role"] == "stepped-down" {

@@ -5,6 +5,7 @@ use std::process::Child;
 
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use warren_http_client::Client;
 
 use super::ledger::Ledger;
 use super::run::Run;
@@ -19,6 +20,8 @@ const MIN_NODES: usize = 3;
 const MAX_PARTITIONS: u32 = 6;
 /// How many nodes import the same file at the same time.
 const IMPORTERS: usize = 3;
+/// How many definitions each client makes in a row. Clients that start together rarely overlap in their first request.
+const ROUNDS: usize = 4;
 
 /// A backup that was started.
 pub(super) struct Backup {
@@ -101,10 +104,9 @@ impl Run<'_> {
         self.sites[index].operate(node, &["policy", "apply", &file])
     }
 
-    /// Declares a queue, an exchange and a policy, while `importers` nodes import one file with others.
+    /// Declares queues, exchanges and policies, while `importers` nodes import the same files with others.
     fn define(&mut self, step: &Step, importers: usize) {
-        let (name, site) = (format!("defined-{}", self.executed), &mut self.sites[step.site]);
-        let imported = format!("imported-{}", self.executed);
+        let (executed, site) = (self.executed, &mut self.sites[step.site]);
         let object = |name: &str| {
             json!({
                 "name": name, "vhost": "/", "durable": true, "auto_delete": false, "arguments": {}, "type": "direct",
@@ -112,21 +114,29 @@ impl Run<'_> {
             })
         };
         let sections = ["queues", "exchanges", "policies"];
-        let file = Value::from_iter(sections.map(|section| (section, json!([object(&imported)]))));
         let path = |section: &str, name: &str| format!("/api/{section}/%2F/{name}");
+        // The paths of what was acknowledged.
+        let request = |client: &Client, section: Option<&str>, round: usize| match section {
+            Some(section) => {
+                let name = format!("defined-{executed}-{round}");
+                client.put::<IgnoredAny>(&path(section, &name), &object(&name)).map(|_| vec![path(section, &name)])
+            }
+            None => {
+                let name = format!("imported-{executed}-{round}");
+                let file = Value::from_iter(sections.map(|section| (section, json!([object(&name)]))));
+                client.post::<IgnoredAny>("/api/definitions", &file).map(|_| sections.map(|it| path(it, &name)).into())
+            }
+        };
         let clients: Vec<_> = (0..importers + sections.len()).map(|nth| site.client(step.node + nth)).collect();
         let acknowledged: Vec<String> = std::thread::scope(|scope| {
-            let (file, imported, name) = (&file, &imported, &name);
-            let requests: Vec<_> = (clients.iter().enumerate())
+            let threads: Vec<_> = (clients.iter().enumerate())
                 .map(|(nth, client)| {
-                    scope.spawn(move || match sections.get(nth).map(|section| path(section, name)) {
-                        Some(path) => client.put::<IgnoredAny>(&path, &object(name)).map(|_| vec![path]),
-                        None => (client.post::<IgnoredAny>("/api/definitions", file))
-                            .map(|_| sections.map(|section| path(section, imported)).into()),
-                    })
+                    let (request, section) = (&request, sections.get(nth).copied());
+                    let rounds = (0..ROUNDS).map_while(move |round| request(client, section, round).ok());
+                    scope.spawn(move || rounds.flatten().collect::<Vec<_>>())
                 })
                 .collect();
-            requests.into_iter().filter_map(|request| request.join().ok()?.ok()).flatten().collect()
+            threads.into_iter().filter_map(|thread| thread.join().ok()).flatten().collect()
         });
         let lasts = |path: &String| !site.is_applying || !path.starts_with("/api/policies/");
         let lasting: Vec<String> = acknowledged.into_iter().filter(lasts).collect();

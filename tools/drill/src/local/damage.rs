@@ -55,10 +55,11 @@ impl Damage {
                 let count = if random.random() { segments.len() } else { 1 };
                 segments.choose_multiple(random, count).try_for_each(|(path, _)| fs::remove_file(path))
             }
-            Self::SaveDatabase => return replace(&copy, &database),
-            Self::RollBack => return replace(&database, &copy),
+            Self::SaveDatabase => replace(&copy, &database).map(Ok)?,
+            Self::RollBack => replace(&database, &copy).map(Ok)?,
         };
-        done.map_err(FaultError::file(data))
+        // Otherwise a later power loss would undo a part of the damage, or add to it.
+        done.and_then(|()| Ok(rustix::fs::syncfs(fs::File::open(data)?)?)).map_err(FaultError::file(data))
     }
 }
 
