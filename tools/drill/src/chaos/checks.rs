@@ -69,13 +69,19 @@ impl Site {
     /// Takes the next step towards a healthy cluster, as an operator would. The inner error says what is missing.
     fn recover(&mut self, is_current: bool) -> Result<Result<(), String>, DrillError> {
         self.check_exits()?;
-        for node in self.exited().into_iter().filter(|node| self.faulty_disks.contains(node)).collect::<Vec<_>>() {
+        let exited = self.exited();
+        for node in exited.clone() {
             // A node refuses to start from a corrupt database, and the remedy is a new disk.
-            if self.was_damaged && self.damaged.as_ref() == Some(&node) && !self.is_leaving(&node) {
+            let is_corrupt = self.damaged.as_ref() == Some(&node) || self.has_corrupt_database(&node);
+            if is_corrupt && !self.is_leaving(&node) {
                 self.local.inject(&Fault::Wipe(node.clone()))?;
-                self.damaged = None;
+                self.flipped.remove(&node);
+                self.damaged.take_if(|damaged| *damaged == node);
+                self.faulty_disks.insert(node.clone());
             }
-            self.local.inject(&Fault::Start(node))?;
+            if self.faulty_disks.contains(&node) {
+                self.local.inject(&Fault::Start(node))?;
+            }
         }
         if self.has_commands() {
             return Ok(Err("a command has not ended".to_owned()));
@@ -91,7 +97,7 @@ impl Site {
             let last = self.node(self.nodes().len() - 1).name.clone();
             let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
             // A node that has not joined yet is missing from the list too, but only a removed one stops.
-            if self.exited().contains(&last) && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
+            if exited.contains(&last) && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
                 self.local.discard_last()?;
                 self.is_shrinking = false;
             } else {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::Child;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -20,8 +21,10 @@ const MIN_NODES: usize = 3;
 const MAX_PARTITIONS: u32 = 6;
 /// How many nodes import the same file at the same time.
 const IMPORTERS: usize = 3;
-/// How many definitions each client makes in a row. Clients that start together rarely overlap in their first request.
-const ROUNDS: usize = 4;
+/// The number of objects of each kind in an imported file.
+const IMPORTED: usize = 8;
+/// The most objects of each kind that are declared while the imports run.
+const MAX_DECLARED: usize = 16;
 
 /// A backup that was started.
 pub(super) struct Backup {
@@ -104,7 +107,7 @@ impl Run<'_> {
         self.sites[index].operate(node, &["policy", "apply", &file])
     }
 
-    /// Declares queues, exchanges and policies, while `importers` nodes import the same files with others.
+    /// Declares queues, exchanges and policies, while `importers` nodes import one file with others.
     fn define(&mut self, step: &Step, importers: usize) {
         let (executed, site) = (self.executed, &mut self.sites[step.site]);
         let object = |name: &str| {
@@ -115,25 +118,29 @@ impl Run<'_> {
         };
         let sections = ["queues", "exchanges", "policies"];
         let path = |section: &str, name: &str| format!("/api/{section}/%2F/{name}");
-        // The paths of what was acknowledged.
-        let request = |client: &Client, section: Option<&str>, round: usize| match section {
-            Some(section) => {
-                let name = format!("defined-{executed}-{round}");
-                client.put::<IgnoredAny>(&path(section, &name), &object(&name)).map(|_| vec![path(section, &name)])
-            }
-            None => {
-                let name = format!("imported-{executed}-{round}");
-                let file = Value::from_iter(sections.map(|section| (section, json!([object(&name)]))));
-                client.post::<IgnoredAny>("/api/definitions", &file).map(|_| sections.map(|it| path(it, &name)).into())
-            }
+        let imported: Vec<String> = (0..IMPORTED).map(|nth| format!("imported-{executed}-{nth}")).collect();
+        let objects: Value = imported.iter().map(|name| object(name)).collect();
+        let file = Value::from_iter(sections.map(|section| (section, objects.clone())));
+        let importing = AtomicUsize::new(importers);
+        // Both return the paths of what was acknowledged.
+        let import = |client: &Client| -> Vec<String> {
+            let is_acknowledged = client.post::<IgnoredAny>("/api/definitions", &file).is_ok();
+            importing.fetch_sub(1, Ordering::Relaxed);
+            imported.iter().filter(|_| is_acknowledged).flat_map(|name| sections.map(|it| path(it, name))).collect()
+        };
+        let declare = |client: &Client, section: &str| -> Vec<String> {
+            let numbers = (0..MAX_DECLARED).take_while(|nth| *nth == 0 || importing.load(Ordering::Relaxed) > 0);
+            let put = |name: String| {
+                client.put::<IgnoredAny>(&path(section, &name), &object(&name)).ok().map(|_| path(section, &name))
+            };
+            numbers.map(|nth| format!("defined-{executed}-{nth}")).map_while(put).collect()
         };
         let clients: Vec<_> = (0..importers + sections.len()).map(|nth| site.client(step.node + nth)).collect();
         let acknowledged: Vec<String> = std::thread::scope(|scope| {
+            let (import, declare) = (&import, &declare);
             let threads: Vec<_> = (clients.iter().enumerate())
                 .map(|(nth, client)| {
-                    let (request, section) = (&request, sections.get(nth).copied());
-                    let rounds = (0..ROUNDS).map_while(move |round| request(client, section, round).ok());
-                    scope.spawn(move || rounds.flatten().collect::<Vec<_>>())
+                    scope.spawn(move || sections.get(nth).map_or_else(|| import(client), |it| declare(client, it)))
                 })
                 .collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).flatten().collect()

@@ -31,6 +31,8 @@ pub(super) struct Site {
     pub(super) had_faulty_disk: bool,
     /// The node whose files were damaged since the last check.
     pub(super) damaged: Option<String>,
+    /// The nodes whose current disks have had a bit flipped.
+    pub(super) flipped: BTreeSet<String>,
     /// Incidents are expected from the first damage on, because damage can go unnoticed for long.
     pub(super) was_damaged: bool,
     pub(super) drained: BTreeSet<String>,
@@ -57,6 +59,7 @@ impl Site {
             faulty_disks: BTreeSet::new(),
             had_faulty_disk: false,
             damaged: None,
+            flipped: BTreeSet::new(),
             was_damaged: false,
             drained: BTreeSet::new(),
             is_shrinking: false,
@@ -189,10 +192,19 @@ impl Site {
     }
 
     pub(super) fn check_exits(&self) -> Result<(), DrillError> {
-        match self.exited().iter().find(|node| !self.faulty_disks.contains(*node) && !self.is_leaving(node)) {
+        let may_exit =
+            |node: &str| self.faulty_disks.contains(node) || self.is_leaving(node) || self.has_corrupt_database(node);
+        match self.exited().iter().find(|node| !may_exit(node)) {
             Some(node) => Err(DrillError::Violation(format!("{node} exited"))),
             None => Ok(()),
         }
+    }
+
+    /// Whether a node has exited because of a bit that was flipped earlier. RocksDB may not read it for a long time.
+    pub(super) fn has_corrupt_database(&self, name: &str) -> bool {
+        let node = self.nodes().iter().find(|node| node.name == name && self.flipped.contains(name));
+        let log = node.and_then(|node| std::fs::read(node.log_file()).ok()).unwrap_or_default();
+        String::from_utf8_lossy(&log).lines().last().is_some_and(|line| line.contains("RocksDB: Corruption"))
     }
 
     /// A `warren` command against a node, with that node's build.
