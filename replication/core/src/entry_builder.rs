@@ -166,10 +166,8 @@ impl EntryBuilder {
     }
 
     pub(crate) fn keys(&mut self, keys: Vec<(Key, u64)>, most: u32) {
-        if !keys.is_empty() {
-            self.bytes += keys.len() * 24;
-            self.records.push(Record::Keys { keys, most });
-        }
+        self.bytes += keys.len() * 24;
+        self.records.push(Record::Keys { keys, most });
     }
 
     pub(crate) fn settle(&mut self, offsets: Vec<Offset>, why: SettleReason) {

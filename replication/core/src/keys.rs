@@ -2,39 +2,69 @@
 //! other messages with the same key. Keys are derived from records, so a new leader knows them.
 //! They outlive the messages that brought them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
+use warren_ranges::PackedSet;
 
 use crate::codec::{Malformed, Reader, Writer};
 
 /// A hash of the value that identifies a message.
 pub type Key = u128;
 
-/// Keys, and until when each of them holds.
+/// A key in two halves, whose alignment wastes no space.
+pub type PackedKey = (u64, u64);
+
+/// The most expired keys that one record removes, besides as many as it adds.
+const TRIMMED: usize = 16_384;
+
+/// Splits a key.
+#[must_use]
+pub const fn pack(key: Key) -> PackedKey {
+    ((key >> 64) as u64, key as u64)
+}
+
+const fn unpack((high, low): PackedKey) -> Key {
+    (high as u128) << 64 | low as u128
+}
+
+/// Keys, and until when each of them holds. Each takes about 55 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keys {
-    until: BTreeMap<Key, u64>,
-    ends: BTreeSet<(u64, Key)>,
+    until: PackedSet<(PackedKey, u64)>,
+    ends: PackedSet<(u64, PackedKey)>,
 }
 
 impl Keys {
+    fn get(&self, key: Key) -> Option<u64> {
+        self.until.first_from((pack(key), 0)).filter(|(found, _)| *found == pack(key)).map(|(_, until)| until)
+    }
+
     /// Whether this key keeps out other messages at this time.
     #[must_use]
     pub fn holds(&self, key: Key, time: u64) -> bool {
-        self.until.get(&key).is_some_and(|until| time < *until)
+        time < self.until(key)
+    }
+
+    /// Whether the key is known, expired or not.
+    pub(crate) fn contains(&self, key: Key) -> bool {
+        self.get(key).is_some()
     }
 
     /// Until when this key holds, in milliseconds since 1970; 0 if it is unknown.
     #[must_use]
     pub fn until(&self, key: Key) -> u64 {
-        self.until.get(&key).copied().unwrap_or(0)
+        self.get(key).unwrap_or(0)
+    }
+
+    /// When the first key expires, in milliseconds since 1970.
+    #[must_use]
+    pub fn first_expiry(&self) -> Option<u64> {
+        self.ends.first().map(|(until, _)| until)
     }
 
     /// All keys with their expiry times, by ascending key.
     pub fn iter(&self) -> impl Iterator<Item = (Key, u64)> {
-        self.until.iter().map(|(key, until)| (*key, *until))
+        self.until.iter().map(|(key, until)| (unpack(key), until))
     }
 
     /// How many are remembered.
@@ -50,34 +80,37 @@ impl Keys {
     }
 
     pub(crate) fn insert(&mut self, key: Key, until: u64) {
-        if let Some(before) = self.until.insert(key, until) {
-            self.ends.remove(&(before, key));
+        if let Some(before) = self.get(key) {
+            self.remove(key, before);
         }
-        self.ends.insert((until, key));
+        self.until.insert((pack(key), until));
+        self.ends.insert((until, pack(key)));
     }
 
     /// Forgets a key that holds until this time, unless it was taken again since.
     pub(crate) fn remove(&mut self, key: Key, until: u64) {
-        if self.ends.remove(&(until, key)) {
-            self.until.remove(&key);
+        if self.ends.remove((until, pack(key))) {
+            self.until.remove((pack(key), until));
         }
     }
 
-    /// Forgets expired keys. If more than `most` are left, those that expire first go too.
-    pub(crate) fn trim(&mut self, time: u64, most: usize) {
-        while let Some(&(until, key)) = self.ends.first()
-            && (until <= time || self.ends.len() > most)
+    /// Applies a record at this time: adds its keys, and forgets expired ones. If more than `most` are left, those
+    /// that expire first go too.
+    pub(crate) fn apply(&mut self, keys: &[(Key, u64)], time: u64, most: usize) {
+        keys.iter().for_each(|(key, until)| self.insert(*key, *until));
+        let keep = self.len().saturating_sub(keys.len() + TRIMMED);
+        while let Some((until, key)) = self.ends.first()
+            && (until <= time && self.len() > keep || self.len() > most)
         {
-            self.ends.pop_first();
-            self.until.remove(&key);
+            self.remove(unpack(key), until);
         }
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_varint(self.ends.len() as u64);
-        for (until, key) in &self.ends {
-            out.put_varint(*until);
-            out.put_u128_le(*key);
+        for (until, key) in self.ends.iter() {
+            out.put_varint(until);
+            out.put_u128_le(unpack(key));
         }
     }
 
@@ -109,9 +142,9 @@ mod tests {
         assert_eq!(Keys::decode(&mut Reader::new(&bytes)).unwrap(), keys);
         keys.remove(1, 10);
         assert!(keys.holds(1, 24), "it was taken anew");
-        keys.trim(20, 9);
+        keys.apply(&[], 20, 9);
         assert_eq!((keys.len(), keys.holds(2, 0)), (2, false));
-        keys.trim(20, 1);
+        keys.apply(&[], 20, 1);
         assert!(keys.holds(3, 0) && !keys.holds(1, 0));
     }
 }

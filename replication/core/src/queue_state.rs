@@ -122,6 +122,11 @@ impl QueueState {
         self.notes.as_deref()
     }
 
+    /// Roughly the encoded size in bytes of the parts that grow with a backlog.
+    pub(crate) fn approximate_size(&self) -> u64 {
+        (self.keys.len() * 24 + self.counts.len() * 8 + (self.live.fragments() + self.expiring.fragments()) * 4) as u64
+    }
+
     /// The queue state at the base of a log, where everything before is settled. Sessions, the
     /// watermark and notes about no message may be of a later index, since replaying entries over them changes nothing (§5.3).
     pub(crate) fn at_base(&self, base: Position, next_offset: Offset) -> Self {
@@ -181,10 +186,7 @@ impl QueueState {
                     }
                 }
                 Record::Arrived { queue, floor, runs } => self.sessions.arrived(*queue, *floor, runs),
-                Record::Keys { keys, most } => {
-                    keys.iter().for_each(|(key, until)| self.keys.insert(*key, *until));
-                    self.keys.trim(self.time, *most as usize);
-                }
+                Record::Keys { keys, most } => self.keys.apply(keys, self.time, *most as usize),
                 Record::Settle { ranges, .. } => {
                     for &(first, last) in ranges {
                         self.settle(first, last, told.as_deref_mut());

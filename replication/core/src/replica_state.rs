@@ -22,6 +22,8 @@ use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, P
 /// An idle queue takes its checkpoint after this fraction (1/32) of the usual bytes or entries. Each
 /// leaves a range tombstone in the store, so a slow queue must not take one for every message.
 const AHEAD: u64 = 32;
+/// Each time that the state grows by this many bytes, the distance between checkpoints grows by the usual one.
+const CHECKPOINT_SCALE: u64 = 1 << 20;
 
 /// One replica's copy of the queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -207,8 +209,10 @@ impl ReplicaState {
     /// allows (§3). The queue state never runs ahead of the disk, so its index is committed and
     /// durable here.
     pub(crate) fn checkpoint(&mut self, now: Moment, hold: Index, out: &mut Vec<Action>) {
-        let due = self.log.grown_bytes >= self.settings.checkpoint_bytes
-            || self.log.grown_entries >= self.settings.checkpoint_entries
+        // A large state is written less often, so that checkpoints cost no more than the log between them.
+        let scale = 1 + self.queue_state.approximate_size() / CHECKPOINT_SCALE;
+        let due = self.log.grown_bytes / scale >= self.settings.checkpoint_bytes
+            || self.log.grown_entries / scale >= self.settings.checkpoint_entries
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
             || self.releases_damage();
         if due && self.may_checkpoint() {

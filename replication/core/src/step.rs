@@ -130,7 +130,7 @@ pub enum Proposal {
     },
     /// Records a decision for the next leader.
     Note(Note),
-    /// Sets the expiry times of deduplication keys that were copied from another queue.
+    /// Sets the expiry times of deduplication keys that were copied from another queue, and removes expired keys.
     Keys {
         /// Each key, and until when it holds (milliseconds since 1970).
         keys: Vec<(Key, u64)>,
@@ -169,8 +169,9 @@ pub struct Terms {
     /// For each message its deduplication keys, and for how long (ms) each keeps out others with
     /// the same key. Empty without deduplication.
     pub keys: Vec<Vec<(Key, u64)>>,
-    /// Keys whose committed records no longer count, because their messages have left the queue.
-    pub released: BTreeSet<Key>,
+    /// If set, a message's first key ignores its time. It counts while it is uncommitted or in this set, which has the
+    /// keys of the messages in the queue.
+    pub queued: Option<BTreeSet<Key>>,
     /// The maximum number of keys that the queue remembers.
     pub most_keys: u32,
     /// For each message, its origin and its named producer. A message that was accepted before under one of

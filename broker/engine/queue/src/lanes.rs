@@ -4,10 +4,9 @@
 
 use std::ops::Range;
 
-use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-use warren_ranges::RangeSet;
+use warren_ranges::{PackedSet, RangeSet};
 
 use crate::requeued::Requeued;
 use crate::rules::Rules;
@@ -32,8 +31,8 @@ pub(crate) struct Lanes {
 /// The sizes of bodies, if a limit counts them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Bodies {
-    /// The body size of every message in the queue, ready or not.
-    sizes: FxHashMap<u64, u32>,
+    /// The offset and the body size of every message in the queue, ready or not.
+    sizes: PackedSet<(u64, u32)>,
     /// The total for ready messages.
     ready: u64,
     /// The total of `sizes`.
@@ -42,7 +41,7 @@ struct Bodies {
 
 impl Bodies {
     fn size(&self, offset: u64) -> u64 {
-        self.sizes.get(&offset).copied().unwrap_or(0).into()
+        self.sizes.first_from((offset, 0)).filter(|(found, _)| *found == offset).map_or(0, |(_, size)| size.into())
     }
 }
 
@@ -82,9 +81,9 @@ impl Lanes {
 
     /// Sets the size of a message's body, usually before the message becomes ready.
     pub(crate) fn weigh(&mut self, offset: u64, body: u32) {
-        let ready = self.contains(offset);
+        let ready = self.bodies.is_some() && self.contains(offset);
         if let Some(bodies) = &mut self.bodies
-            && bodies.sizes.insert(offset, body).is_none()
+            && bodies.sizes.insert((offset, body))
         {
             bodies.all += u64::from(body);
             bodies.ready += if ready { u64::from(body) } else { 0 };
@@ -94,7 +93,8 @@ impl Lanes {
     /// The message has left the queue.
     pub(crate) fn forget(&mut self, offset: u64) {
         if let Some(bodies) = &mut self.bodies {
-            bodies.all -= bodies.sizes.remove(&offset).map_or(0, u64::from);
+            let removed = bodies.sizes.take_from((offset, 0), |(found, _)| *found == offset);
+            bodies.all -= removed.map_or(0, |(_, size)| u64::from(size));
         }
     }
 
@@ -133,7 +133,31 @@ impl Lanes {
     /// leader.
     #[inline]
     pub(crate) fn is_turn_of_oldest(&self) -> bool {
-        self.is_fair && (self.end - self.len) % 3 == 2
+        self.is_fair && self.taken() % 3 == 2
+    }
+
+    /// The number of offsets that are no longer ready.
+    pub(crate) fn taken(&self) -> u64 {
+        self.end - self.len
+    }
+
+    /// The messages from the offset `floor` on, in order of delivery if nothing changes. `taken` is [`Self::taken`] of
+    /// the lanes with all ready messages.
+    pub(crate) fn upcoming(&self, floor: u64, mut taken: u64) -> impl Iterator<Item = u64> {
+        let mut higher = self.lanes[1..].iter().rev().flat_map(move |lane| lane.iter_from(floor).flatten()).peekable();
+        let mut in_place = self.lanes[0].iter_from(floor).flatten().peekable();
+        let mut requeued = self.requeued.iter().flat_map(|requeued| requeued.iter()).peekable();
+        let lowest = std::iter::from_fn(move || {
+            let moved = requeued.next_if(|(_, next)| in_place.peek().is_none_or(|first| first >= next));
+            moved.map(|(offset, _)| offset).or_else(|| in_place.next())
+        });
+        let mut lowest = lowest.peekable();
+        std::iter::from_fn(move || {
+            let is_turn_of_oldest = self.is_fair && taken % 3 == 2;
+            taken += 1;
+            let is_next = |low: &u64| higher.peek().is_none_or(|high| is_turn_of_oldest && low < high);
+            lowest.next_if(is_next).or_else(|| higher.next())
+        })
     }
 
     /// The next message in order of delivery.

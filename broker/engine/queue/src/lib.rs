@@ -31,3 +31,4 @@ pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Lea
 pub use retry::Retry;
 pub use rules::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Reason, Rules};
 pub use selections::SelectionId;
+pub use timetable::MAX_DUE;

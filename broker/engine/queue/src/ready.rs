@@ -150,6 +150,11 @@ impl Ready {
         }
     }
 
+    /// Up to `limit` unblocked messages, in order of delivery.
+    pub(crate) fn upcoming(&self, limit: usize) -> Vec<u64> {
+        self.unblocked().upcoming(self.floor.unwrap_or(0), self.all.taken()).take(limit).collect()
+    }
+
     /// Removes the next message to deliver, and returns it with its lane.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<(u64, u8)> {

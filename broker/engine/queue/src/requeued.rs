@@ -30,6 +30,11 @@ impl Requeued {
         other.is_none_or(|other| other >= *next).then_some(*offset)
     }
 
+    /// The messages in order of delivery, each with the offset behind which it was placed.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.order.iter().map(|((next, _), offset)| (*offset, *next))
+    }
+
     /// Returns the lane that the message came from, if it is here.
     pub(crate) fn remove(&mut self, offset: u64) -> Option<u8> {
         let (position, lane) = self.positions.remove(&offset)?;

@@ -1,95 +1,112 @@
 //! When messages are due, to expire or to move on. The table is compact, as millions of messages
-//! may wait: consecutive messages with the same time are one run of 24 bytes.
+//! may wait: consecutive messages with the same time are one run of 16 bytes.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use warren_ranges::PackedSet;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Run {
-    time: u64,
-    first: u64,
-    count: u32,
+/// The most messages that one call takes from a table, so that other queues of the shard get their turn.
+pub const MAX_DUE: usize = 16_384;
+/// Up to this many runs of messages that have left are kept.
+const FEW: usize = 1_024;
+
+const COUNT_BITS: u32 = 20;
+const MAX_COUNT: u64 = (1 << COUNT_BITS) - 1;
+/// Later times, which lie beyond the year 2500, count as this one.
+const MAX_TIME: u64 = u64::MAX >> COUNT_BITS;
+
+/// The time, the first offset and the number of messages, from the highest bits to the lowest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Run(u128);
+
+impl Run {
+    fn new(time: u64, offsets: Range<u64>) -> Self {
+        let place = u128::from(time.min(MAX_TIME)) << 64 | u128::from(offsets.start);
+        Self(place << COUNT_BITS | u128::from(offsets.end - offsets.start))
+    }
+
+    fn time(self) -> u64 {
+        (self.0 >> (64 + COUNT_BITS)) as u64
+    }
+
+    fn offsets(self) -> Range<u64> {
+        let first = (self.0 >> COUNT_BITS) as u64;
+        first..first + (self.0 as u64 & MAX_COUNT)
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Timetable {
-    runs: BinaryHeap<Reverse<Run>>,
+    runs: PackedSet<Run>,
     /// The newest run, which may still grow.
     last: Option<Run>,
-    /// The number of runs at which the table is next searched for messages that have left the
-    /// queue.
-    sweep_at: usize,
+    swept_to: Option<Run>,
 }
-
-/// A table with fewer runs than this is never searched.
-const FEW: usize = 1_024;
 
 impl Timetable {
     pub(crate) fn put(&mut self, offset: u64, time: u64) {
-        if let Some(run) = &mut self.last {
-            if run.time == time && run.first + u64::from(run.count) == offset && run.count < u32::MAX {
-                run.count += 1;
-                return;
-            }
-            self.runs.push(Reverse(*run));
+        let continues = |run: &Run| {
+            let offsets = run.offsets();
+            run.time() == time && offsets.end == offset && offsets.end - offsets.start < MAX_COUNT
+        };
+        let first = self.last.take_if(|run| continues(run)).map_or(offset, |run| run.offsets().start);
+        if let Some(run) = self.last.replace(Run::new(time, first..offset + 1)) {
+            self.runs.insert(run);
         }
-        self.last = Some(Run { time, first: offset, count: 1 });
     }
 
     /// When the next message is due.
     pub(crate) fn next(&self) -> Option<u64> {
-        let first = self.runs.peek().map(|Reverse(run)| run.time);
-        let last = self.last.map(|run| run.time);
-        first.into_iter().chain(last).min()
+        self.runs.first().into_iter().chain(self.last).min().map(Run::time)
     }
 
-    /// Removes and returns a run of messages that are due at this time. Some of them may have left
-    /// the queue.
-    pub(crate) fn take(&mut self, now: u64) -> Option<Range<u64>> {
-        if let Some(run) = self.last.take_if(|run| run.time <= now) {
-            self.runs.push(Reverse(run));
+    /// Removes and returns up to [`MAX_DUE`] messages that are due at this time, by due time. Some of them may have
+    /// left the queue.
+    pub(crate) fn take(&mut self, now: u64) -> Vec<u64> {
+        if let Some(run) = self.last.take_if(|run| run.time() <= now) {
+            self.runs.insert(run);
         }
-        if self.runs.peek()?.0.time > now {
-            return None;
-        }
-        let Reverse(run) = self.runs.pop()?;
-        Some(run.first..run.first + u64::from(run.count))
-    }
-
-    /// The first messages after this time and offset that `lives` accepts, by time and offset; at
-    /// most so many.
-    pub(crate) fn after(&self, after: (u64, u64), most: usize, lives: impl Fn(u64) -> bool) -> Vec<(u64, u64)> {
-        let mut found = BinaryHeap::new();
-        for run in self.runs.iter().map(|Reverse(run)| run).chain(&self.last) {
-            for offset in run.first..run.first + u64::from(run.count) {
-                let place = (run.time, offset);
-                let is_full = found.len() >= most;
-                if is_full && found.peek().is_none_or(|last| *last < place) {
-                    break;
-                }
-                if place > after && lives(offset) {
-                    found.push(place);
-                    if is_full {
-                        found.pop();
-                    }
-                }
+        let mut due = Vec::new();
+        while due.len() < MAX_DUE
+            && let Some(run) = self.runs.take_from(Run::default(), |run| run.time() <= now)
+        {
+            let mut offsets = run.offsets();
+            due.extend(offsets.by_ref().take(MAX_DUE - due.len()));
+            if !offsets.is_empty() {
+                self.runs.insert(Run::new(run.time(), offsets));
             }
         }
-        found.into_sorted_vec()
+        due
     }
 
-    /// Removes runs whose messages have all left the queue, if the table has grown enough since the
-    /// last time.
-    pub(crate) fn sweep(&mut self, lives: impl Fn(u64) -> bool) {
-        if self.runs.len() < self.sweep_at.max(FEW) {
+    /// The times and offsets from this time on, ascending. Some of these messages may have left the queue.
+    pub(crate) fn iter_from(&self, time: u64) -> impl Iterator<Item = (u64, u64)> {
+        let from = Run::new(time, 0..0);
+        let (mut runs, mut last) = (self.runs.iter_from(from).peekable(), self.last.filter(|last| *last >= from));
+        let merged = std::iter::from_fn(move || {
+            last.take_if(|last| runs.peek().is_none_or(|run| *last < *run)).or_else(|| runs.next())
+        });
+        merged.flat_map(|run| run.offsets().map(move |offset| (run.time(), offset)))
+    }
+
+    /// Whether [`Self::sweep`] may have work.
+    #[inline]
+    pub(crate) fn is_large(&self) -> bool {
+        self.runs.len() > FEW
+    }
+
+    /// Takes a step towards removing the runs whose messages have all left. To be called whenever one leaves, with the
+    /// number of those that remain.
+    #[inline]
+    pub(crate) fn sweep(&mut self, remaining: u64, lives: impl Fn(u64) -> bool) {
+        if !self.is_large() || self.runs.len() as u64 <= remaining * 2 {
             return;
         }
-        self.runs.retain(|Reverse(run)| (run.first..run.first + u64::from(run.count)).any(&lives));
-        self.runs.shrink_to(self.runs.len() * 2);
-        self.sweep_at = self.runs.len() * 2;
+        if remaining == 0 {
+            return self.clear();
+        }
+        self.runs.sweep(&mut self.swept_to, |run| run.offsets().any(&lives));
     }
 
     pub(crate) fn clear(&mut self) {
@@ -107,48 +124,40 @@ impl Timetable {
 mod tests {
     use super::*;
 
-    fn due(table: &mut Timetable, now: u64) -> Vec<u64> {
-        std::iter::from_fn(|| table.take(now)).flatten().collect()
+    fn table(times: &[u64]) -> Timetable {
+        let mut table = Timetable::default();
+        (0..).zip(times).for_each(|(offset, time)| table.put(offset, *time));
+        table
     }
 
     #[test]
     fn messages_are_due_by_time_whatever_their_order() {
-        let mut table = Timetable::default();
-        for (offset, time) in [(0, 50), (1, 50), (2, 10), (3, 70), (4, 10)] {
-            table.put(offset, time);
-        }
-        assert_eq!((table.next(), due(&mut table, 9)), (Some(10), vec![]));
-        assert_eq!(due(&mut table, 60), [2, 4, 0, 1]);
-        assert_eq!((table.next(), due(&mut table, 70)), (Some(70), vec![3]));
+        let mut table = table(&[50, 50, 10, 70, 10]);
+        assert_eq!((table.next(), table.take(9)), (Some(10), vec![]));
+        assert_eq!(table.take(60), [2, 4, 0, 1]);
+        assert_eq!((table.next(), table.take(70)), (Some(70), vec![3]));
         assert_eq!(table.next(), None);
     }
 
     #[test]
-    fn pages_come_in_the_order_in_which_messages_are_due() {
-        let mut table = Timetable::default();
-        for (offset, time) in [(0, 50), (1, 50), (2, 10), (3, 70), (4, 10), (5, 50)] {
-            table.put(offset, time);
-        }
-        let all = |offset| offset != 1;
-        assert_eq!(table.after((0, 0), 3, all), [(10, 2), (10, 4), (50, 0)]);
-        assert_eq!(table.after((50, 0), 3, all), [(50, 5), (70, 3)]);
-        assert_eq!((table.after((70, 3), 3, all), table.after((0, 0), 0, all)), (vec![], vec![]));
+    fn the_newest_run_is_listed_in_its_place() {
+        let table = table(&[50, 50, 10, u64::MAX, 10, 50]);
+        assert_eq!(table.iter_from(11).collect::<Vec<_>>(), [(50, 0), (50, 1), (50, 5), (MAX_TIME, 3)]);
     }
 
     #[test]
-    fn a_million_messages_of_one_time_are_one_run() {
-        let mut table = Timetable::default();
-        (0..1_000_000).for_each(|offset| table.put(offset, 5));
-        assert_eq!((table.take(5), table.take(5)), (Some(0..1_000_000), None));
+    fn messages_of_one_time_are_one_run_and_are_taken_in_parts() {
+        let mut table = table(&vec![5; MAX_DUE + 1]);
+        assert_eq!((table.take(5).len(), table.runs()), (MAX_DUE, 1));
+        assert_eq!((table.take(5), table.next()), (vec![MAX_DUE as u64], None));
     }
 
     #[test]
-    fn what_is_gone_is_not_kept_for_long() {
-        let mut table = Timetable::default();
-        for offset in 0..100_000u64 {
-            table.put(offset, 1_000_000 + offset);
-            table.sweep(|other| other + 10 > offset);
+    fn runs_are_released_with_their_messages() {
+        let mut table = table(&(0..100_000).map(|nth| nth * 7_919 % 100_003).collect::<Vec<_>>());
+        for left in 1..=99_000 {
+            table.sweep(100_000 - left, |offset| offset >= left);
+            assert!(table.runs() as u64 <= 4 * (100_000 - left) + 10_000, "{} runs after {left}", table.runs());
         }
-        assert!(table.runs.len() <= 2 * FEW, "{} runs", table.runs.len());
     }
 }

@@ -39,7 +39,10 @@ pub(crate) fn own(rules: &Rules, annotations: &Annotations) -> Option<Key> {
 /// queue's own key comes first.
 fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, u64)> {
     let Some(value) = &annotations.deduplication_value else { return Vec::new() };
-    let own = rules.deduplicate.map(|Deduplicate { window, .. }| (hash(value.iter()), window));
+    // A key that leaves with its message needs no time, but a leader of an earlier release relies on it.
+    let is_timed = !(rules.releases_keys && rules.format_4);
+    let own =
+        rules.deduplicate.map(|Deduplicate { window, .. }| (hash(value.iter()), if is_timed { window } else { 0 }));
     let exchanges = rules.once.iter().filter(|once| once.exchange == exchange).map(|once| {
         let scoped = b"x".iter().chain(&once.by).chain(&[0]).chain(value);
         (hash(scoped), annotations.deduplication_ttl.unwrap_or(once.known.window))

@@ -140,11 +140,11 @@ impl Leader {
         // Messages from a backup, and those that move between sites, were in a queue before, whatever their keys.
         let is_moved = session.kind != SessionKind::Restore && history.is_some();
         let is_new = session.kind != SessionKind::Restore && !is_moved;
-        let is_known = |(key, _): &(Key, u64)| {
-            let is_committed = !terms.released.contains(key) && state.queue_state.keys().holds(*key, time);
-            is_new && (is_committed || self.keys.holds(*key, time))
+        let is_known = |(nth, (key, _)): (usize, &(Key, u64))| match terms.queued.as_ref().filter(|_| nth == 0) {
+            Some(queued) => queued.contains(key) || self.keys.contains(*key),
+            None => state.queue_state.keys().holds(*key, time) || self.keys.holds(*key, time),
         };
-        let is_duplicate = keys.iter().any(is_known);
+        let is_duplicate = is_new && keys.iter().enumerate().any(is_known);
         let verdict = match &producer {
             _ if terms.unwanted.contains(&nth) && !is_moved => Verdict::Repeated(None),
             _ if origin.is_some_and(|origin| self.has_arrived(&origin)) => Verdict::Repeated(None),
@@ -218,7 +218,9 @@ impl Leader {
         for (Origin { queue, sequence, floor }, last) in arrivals {
             self.builder.arrived(queue, floor, (sequence, last));
         }
-        self.builder.keys(keys, terms.most_keys);
+        if !keys.is_empty() {
+            self.builder.keys(keys, terms.most_keys);
+        }
         for name in producers {
             let state = self.producers.get(&name).cloned();
             self.builder.note(Note::Producer { name: Bytes::copy_from_slice(&name), state });

@@ -188,6 +188,12 @@ impl Replica {
         self.state.log.locate(offset)
     }
 
+    /// The size of the log in bytes, without regard to compaction.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.state.log.span()
+    }
+
     /// The log in parts, beginning with the part that holds the offset. For each part: its first
     /// offset, the bytes of log from there to the end, and the time of its first entry. There are
     /// at most about two thousand parts, however long the log is.

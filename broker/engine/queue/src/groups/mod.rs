@@ -2,18 +2,18 @@
 //! settle is committed, and a group exists only while it has members.
 //!
 //! All members are in one list in publish order, where each links to the next member of its group. Adding and
-//! removing a member therefore allocates nothing, and never scans a group. A member takes 24 bytes.
+//! removing a member therefore allocates nothing, and never scans a group. A member takes 24 bytes, and a group about 72.
 
 mod name;
+mod table;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
-use std::collections::hash_map::Entry;
 
-use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
 use name::Name;
+use table::Table;
 
 /// The `published` of a member that has left.
 const GONE: u32 = u32::MAX;
@@ -43,14 +43,15 @@ struct Member {
     published: u32,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
+    hash: u64,
     /// The position of the first member. It is never gone.
-    first: u64,
+    first: u32,
     /// The position of the last member, which may be gone.
-    last: u64,
+    last: u32,
     /// The number of members.
-    pub(crate) len: u64,
+    pub(crate) len: u32,
     pub(crate) name: Name,
 }
 
@@ -58,10 +59,10 @@ pub(crate) struct Group {
 pub(crate) struct Groups {
     /// By ascending offset. The first is never gone.
     members: VecDeque<Member>,
-    /// The position of `members[0]`. Positions stay valid when members are removed from the front.
-    base: u64,
+    /// The position of `members[0]`. Positions wrap around, and stay valid when members are removed from the front.
+    base: u32,
     gone: usize,
-    by_hash: FxHashMap<u64, Group>,
+    by_hash: Table,
     /// The group that [`Self::any`] found last.
     last_match: Cell<u64>,
 }
@@ -69,22 +70,22 @@ pub(crate) struct Groups {
 impl Groups {
     /// The number of groups.
     pub(crate) fn len(&self) -> usize {
-        self.by_hash.len()
+        self.by_hash.all().len()
     }
 
     /// Adds a message behind all others. Returns whether it is the first of its group.
     pub(crate) fn push(&mut self, offset: u64, Membership { hash, name, published }: Membership<'_>) -> bool {
-        let position = self.base + self.members.len() as u64;
+        let position = self.base.wrapping_add(self.members.len() as u32);
         let published = (published / 1_000).min(u64::from(GONE - 1)) as u32;
         self.members.push_back(Member { offset, group: hash, next: 0, published });
-        let new = || Group { first: position, last: position, len: 0, name: Name::from(name) };
-        self.by_hash.entry(hash).or_insert_with(new).append(position, &mut self.members, self.base)
+        let new = || Group { hash, first: position, last: position, len: 0, name: Name::from(name) };
+        self.by_hash.get_or_insert_with(hash, new).append(position, &mut self.members, self.base)
     }
 
     /// Whether a message is the first of its group; `None` if it is not a member.
     pub(crate) fn is_first(&self, offset: u64) -> Option<bool> {
         let index = self.find(offset)?;
-        Some(self.by_hash.get(&self.members[index].group)?.first == self.base + index as u64)
+        Some(self.by_hash.get(self.members[index].group)?.first == self.base.wrapping_add(index as u32))
     }
 
     /// Removes a message. Returns the message that has thereby become the first of its group.
@@ -92,20 +93,26 @@ impl Groups {
         let mut index = self.find(offset)?;
         self.members[index].published = GONE;
         self.gone += 1;
-        let Entry::Occupied(mut entry) = self.by_hash.entry(self.members[index].group) else { return None };
-        let (group, mut successor) = (entry.get_mut(), None);
+        let (group, mut successor) = (self.by_hash.get_mut(self.members[index].group)?, None);
         group.len -= 1;
         if group.len == 0 {
-            entry.remove();
-        } else if group.first == self.base + index as u64 {
+            self.by_hash.remove(self.members[index].group);
+        } else if group.first == self.base.wrapping_add(index as u32) {
             while self.members[index].published == GONE && self.members[index].next > 0 {
                 index += self.members[index].next as usize;
             }
-            group.first = self.base + index as u64;
+            group.first = self.base.wrapping_add(index as u32);
             successor = Some(self.members[index].offset);
         }
         self.reclaim();
         successor
+    }
+
+    /// The next member of a message's group, unless it is gone.
+    pub(crate) fn successor(&self, offset: u64) -> Option<u64> {
+        let index = self.find(offset)?;
+        let next = Some(self.members[index].next as usize).filter(|next| *next > 0)?;
+        Some(self.members[index + next]).filter(|member| member.published != GONE).map(|member| member.offset)
     }
 
     fn find(&self, offset: u64) -> Option<usize> {
@@ -120,52 +127,52 @@ impl Groups {
     /// removed member.
     fn reclaim(&mut self) {
         while self.members.pop_front_if(|member| member.published == GONE).is_some() {
-            self.base += 1;
+            self.base = self.base.wrapping_add(1);
             self.gone -= 1;
         }
         if self.gone * 2 > self.members.len() {
             self.members.retain(|member| member.published != GONE);
             self.gone = 0;
-            // Not by iterating over the map, whose capacity may far exceed its length.
             for member in &mut self.members {
                 member.next = 0;
-                self.by_hash.entry(member.group).and_modify(|group| group.len = 0);
+                self.by_hash.get_mut(member.group).into_iter().for_each(|group| group.len = 0);
             }
             for index in 0..self.members.len() {
-                if let Some(group) = self.by_hash.get_mut(&self.members[index].group) {
-                    group.append(self.base + index as u64, &mut self.members, self.base);
+                if let Some(group) = self.by_hash.get_mut(self.members[index].group) {
+                    group.append(self.base.wrapping_add(index as u32), &mut self.members, self.base);
                 }
             }
         }
         if self.members.capacity() > SPARE + self.members.len() * 4 {
             self.members.shrink_to(self.members.len() * 2);
         }
-        if self.by_hash.capacity() > SPARE + self.by_hash.len() * 4 {
-            self.by_hash.shrink_to(self.by_hash.len() * 2);
+        if self.by_hash.capacity() > SPARE + self.len() * 4 {
+            self.by_hash.shrink();
         }
     }
 
     /// Frees the spare capacity of a burst that is over.
     pub(crate) fn shrink(&mut self) {
         self.members.shrink_to(self.members.len() * 2);
-        self.by_hash.shrink_to(self.by_hash.len() * 2);
+        self.by_hash.shrink();
     }
 
     /// The offset of a group's first member, and when it was published, in seconds since 1970.
     pub(crate) fn first_of(&self, group: &Group) -> (u64, u32) {
-        let first = &self.members[(group.first - self.base) as usize];
+        let first = &self.members[group.first.wrapping_sub(self.base) as usize];
         (first.offset, first.published)
     }
 
     /// The first member of every group.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = u64> {
-        self.by_hash.values().map(|group| self.first_of(group).0)
+        self.by_hash.all().iter().map(|group| self.first_of(group).0)
     }
 
     /// Whether the hash of any group matches. A repeated call costs nothing while the last match exists.
     pub(crate) fn any(&self, matches: impl Fn(u64) -> bool) -> bool {
-        let last = Some(self.last_match.get()).filter(|last| self.by_hash.contains_key(last));
-        let found = last.into_iter().chain(self.by_hash.keys().copied()).find(|hash| matches(*hash));
+        let last = Some(self.last_match.get()).filter(|last| self.by_hash.get(*last).is_some());
+        let found =
+            last.into_iter().chain(self.by_hash.all().iter().map(|group| group.hash)).find(|hash| matches(*hash));
         found.inspect(|hash| self.last_match.set(*hash)).is_some()
     }
 
@@ -173,7 +180,7 @@ impl Groups {
     /// these are the ones of the oldest messages and of an even sample of all messages.
     pub(crate) fn candidates(&self) -> Vec<&Group> {
         if self.len() <= SAMPLE {
-            return self.by_hash.values().collect();
+            return self.by_hash.all().iter().collect();
         }
         // A fixed stride would miss groups that publish in a regular pattern.
         let stride = self.members.len() / SAMPLE;
@@ -182,17 +189,17 @@ impl Groups {
         let mut hashes: Vec<u64> = indexes.map(|index| self.members[index].group).collect();
         hashes.sort_unstable();
         hashes.dedup();
-        hashes.iter().filter_map(|hash| self.by_hash.get(hash)).collect()
+        hashes.iter().filter_map(|hash| self.by_hash.get(*hash)).collect()
     }
 }
 
 impl Group {
     /// Links the member at this position. Returns whether it is the first.
-    fn append(&mut self, position: u64, members: &mut VecDeque<Member>, base: u64) -> bool {
+    fn append(&mut self, position: u32, members: &mut VecDeque<Member>, base: u32) -> bool {
         if self.len == 0 {
             self.first = position;
         } else {
-            members[(self.last - base) as usize].next = (position - self.last) as u32;
+            members[self.last.wrapping_sub(base) as usize].next = position.wrapping_sub(self.last);
         }
         self.last = position;
         self.len += 1;
@@ -218,6 +225,16 @@ mod tests {
         }
         assert!(groups.members.capacity() <= 8 && groups.by_hash.capacity() <= 8, "{groups:?}");
         assert_eq!((groups.remove(0), groups.remove(1), groups.len()), (Some(1), None, 0));
+    }
+
+    #[test]
+    fn positions_wrap_around() {
+        let mut groups = Groups { base: u32::MAX - 2, ..Groups::default() };
+        (0..6).for_each(|offset| _ = groups.push(offset, of(offset % 2)));
+        assert_eq!(
+            [0, 1, 2, 3, 4, 5].map(|offset| groups.remove(offset)),
+            [Some(2), Some(3), Some(4), Some(5), None, None]
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::hash::Hash;
 
 use super::{Arrival, Queue, Stage};
+use crate::MAX_DUE;
 
 impl<K: Copy + Eq + Hash> Queue<K> {
     /// Adds a committed message. If it is in the queue already, only its priority, due time and
@@ -20,13 +21,14 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             self.ready.insert(offset, priority);
         }
         self.next = self.next.max(offset + 1);
-        if due.is_some() {
-            self.forget_times_of_gone();
-        }
     }
 
-    /// Forgets when messages are due that have left the queue, now and then.
-    fn forget_times_of_gone(&mut self) {
+    /// Takes a step towards forgetting the due times of messages that have left the queue.
+    #[inline]
+    pub(super) fn forget_times_of_gone(&mut self) {
+        if !self.timetable.is_large() {
+            return;
+        }
         let (ready, holds, reserved, resting) = (&self.ready, &self.holds, &self.reserved, &self.resting);
         let stays = |offset| {
             ready.contains(offset)
@@ -34,12 +36,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
                 || reserved.contains(offset)
                 || resting.contains(offset)
         };
-        self.timetable.sweep(stays);
+        self.timetable.sweep(ready.all().len() + holds.len() as u64 + reserved.idle() + resting.len(), stays);
     }
 
     /// Forgets when messages are due, as that is about to be learned anew.
     pub fn forget_times(&mut self) {
         self.timetable.clear();
+        self.is_behind = false;
         self.holds.values_mut().for_each(|hold| hold.overdue = false);
         self.reserved.forget_overdue();
     }
@@ -53,26 +56,31 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Makes the ready messages that are due leave, and returns them in order of their due times. A
     /// held message leaves when it is returned. Messages from `fresh` on wait for the next call, as
     /// waiting consumers have to be offered them first.
+    ///
+    /// It examines at most [`MAX_DUE`] messages. See [`Queue::is_behind`].
     pub fn take_due(&mut self, now: u64, fresh: u64) -> Vec<u64> {
-        let mut due = std::mem::take(&mut self.overdue);
-        let mut later = Vec::new();
-        while let Some(run) = self.timetable.take(now) {
-            for offset in run {
-                if offset >= fresh {
-                    later.push(offset);
-                } else if self.ready.remove(offset).is_some() || self.resting.is_due(offset) {
-                    self.leaving.insert_one(offset);
-                    due.push(offset);
-                } else if let Some(hold) = self.holds.get_mut(&offset) {
-                    hold.overdue = true;
-                } else {
-                    self.reserved.is_due(offset);
-                }
+        let (mut due, examined) = (std::mem::take(&mut self.overdue), self.timetable.take(now));
+        self.is_behind = examined.len() == MAX_DUE && self.timetable.next().is_some_and(|next| next <= now);
+        for offset in examined {
+            if offset >= fresh {
+                self.timetable.put(offset, now);
+            } else if self.ready.remove(offset).is_some() || self.resting.is_due(offset) {
+                self.leaving.insert_one(offset);
+                due.push(offset);
+            } else if let Some(hold) = self.holds.get_mut(&offset) {
+                hold.overdue = true;
+            } else {
+                self.reserved.is_due(offset);
             }
         }
-        later.into_iter().for_each(|offset| self.timetable.put(offset, now));
-        self.forget_times_of_gone();
         due
+    }
+
+    /// Whether the last [`Queue::take_due`] has left messages that are due. They still count as ready, but must not be
+    /// delivered.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.is_behind && self.timetable.next().is_some()
     }
 
     /// Makes messages leave from the head of the queue until it is within these limits on the number of ready messages

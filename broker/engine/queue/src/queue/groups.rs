@@ -50,12 +50,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.ready.groups().is_some()
     }
 
-    /// Whether this message is ready, but waits for its group.
-    #[must_use]
-    pub fn is_blocked(&self, offset: u64) -> bool {
-        self.ready.contains(offset) && !self.ready.unblocked().contains(offset)
-    }
-
     /// Whether any message, in any state, is in a group whose hash matches.
     #[must_use]
     pub fn any_group(&self, matches: impl Fn(u64) -> bool) -> bool {
@@ -94,13 +88,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             candidates[..count].sort_unstable_by_key(rank);
             let summary = |(first, group): &(u64, &Group)| GroupSummary {
                 name: group.name.as_bytes().to_vec(),
-                messages: group.len,
+                messages: group.len.into(),
                 oldest: groups.first_of(group).1.into(),
                 state: self.state_of(*first),
             };
             candidates[..count].iter().map(summary).collect()
         };
-        TopGroups { count: self.group_count(), deepest: top(|group| group.len), oldest: top(|_| 0) }
+        TopGroups { count: self.group_count(), deepest: top(|group| group.len.into()), oldest: top(|_| 0) }
     }
 
     fn state_of(&self, offset: u64) -> &'static str {

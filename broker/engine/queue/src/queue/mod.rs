@@ -1,7 +1,8 @@
 //! The queue itself: which messages are ready, held or leaving, and whether it is open after a
 //! takeover. `demands` applies the queue's rules to messages, `reserved` handles messages reserved
 //! for other sites, `resting` those held until a later time, and `notices` tracks the messages that
-//! publishers have requested notices for. `groups` has the operations for message groups.
+//! publishers have requested notices for. `groups` has the operations for message groups, and `upcoming`
+//! predicts the next deliveries.
 //!
 //! A message is in exactly one place: *ready* (nobody has it), *held* (a consumer or a get has it),
 //! or *leaving* (its settle or return is on its way into the log). It is leaving until that record
@@ -15,6 +16,7 @@ mod notices;
 mod reserved;
 mod resting;
 mod selective;
+mod upcoming;
 
 use std::hash::Hash;
 
@@ -148,6 +150,7 @@ pub struct Queue<K> {
     watermark: u64,
     /// When messages are due, wherever they are.
     timetable: Timetable,
+    is_behind: bool,
     notices: Notices,
     /// Messages that came due while they were held and have been returned since. They are leaving.
     overdue: Vec<u64>,
@@ -181,6 +184,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             inherited: inherited.min(next),
             watermark: 0,
             timetable: Timetable::default(),
+            is_behind: false,
             notices: Notices::default(),
             overdue: Vec::new(),
             open: false,
@@ -449,6 +453,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// The settle is committed, so the message is gone. Returns its holder, if it had one.
     pub fn settled(&mut self, offset: u64) -> Option<K> {
+        let holder = self.remove(offset);
+        self.forget_times_of_gone();
+        holder
+    }
+
+    #[inline]
+    fn remove(&mut self, offset: u64) -> Option<K> {
         self.notices.forget(offset);
         let was_reserved = self.reserved.forget(offset);
         if let Some(hold) = self.holds.remove(&offset) {

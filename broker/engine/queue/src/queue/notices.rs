@@ -19,8 +19,8 @@ pub(super) struct Notices {
 impl Notices {
     /// The message has left the queue.
     pub(super) fn forget(&mut self, offset: u64) {
-        if !self.wanted.is_empty() {
-            self.wanted.remove_one(offset);
+        if !self.wanted.is_empty() && self.wanted.remove_one(offset) {
+            self.checks.sweep(self.wanted.len(), |offset| self.wanted.contains(offset));
         }
     }
 }
@@ -35,7 +35,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             && let Some(check) = check
         {
             checks.put(offset, check);
-            checks.sweep(|offset| wanted.contains(offset));
         }
     }
 
@@ -66,12 +65,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.notices.checks.next()
     }
 
-    /// The messages that are to be reported now as still waiting. Each is returned once.
+    /// Up to [`crate::MAX_DUE`] messages that are to be reported now as still waiting. Each is returned once.
     pub fn take_checks(&mut self, now: u64) -> Vec<u64> {
-        let mut waiting = Vec::new();
-        while let Some(run) = self.notices.checks.take(now) {
-            waiting.extend(run.filter(|offset| self.is_watched(*offset) && !self.leaving.contains(*offset)));
-        }
+        let mut waiting = self.notices.checks.take(now);
+        waiting.retain(|offset| self.is_watched(*offset) && !self.leaving.contains(*offset));
         waiting
     }
 }

@@ -196,12 +196,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.reserved.contains(offset)
     }
 
-    /// Whether this message is still to be delivered to a consumer or a link, so that its body is
-    /// needed.
-    #[must_use]
-    pub fn is_to_go_out(&self, offset: u64) -> bool {
-        let waits = |ticket: &Ticket| matches!(ticket.place, Place::Coming | Place::Waiting);
-        self.ready.contains(offset) || self.reserved.tickets.get(&offset).is_some_and(waits)
+    /// The messages that are reserved for any site, and wait for one of its links.
+    pub fn waiting_for_sites(&self) -> impl Iterator<Item = u64> {
+        self.reserved.sites.iter().flat_map(|site| site.waiting.iter().flatten())
     }
 
     /// The next message for the links of this site, if one of them has room.

@@ -40,7 +40,9 @@ impl Resting {
 
     /// Removes a message, and returns its lane.
     pub(super) fn take(&mut self, offset: u64) -> Option<u8> {
-        self.messages.remove(offset)
+        let lane = self.messages.remove(offset)?;
+        self.times.sweep(self.messages.len(), |offset| self.messages.contains(offset));
+        Some(lane)
     }
 }
 
@@ -63,19 +65,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         true
     }
 
-    /// Makes the messages ready whose rest is over at this time, and returns them.
+    /// Makes up to [`crate::MAX_DUE`] messages ready whose rest is over at this time, and returns them.
     pub fn wake(&mut self, now: u64) -> Vec<u64> {
-        let mut awake = Vec::new();
-        while let Some(run) = self.resting.times.take(now) {
-            for offset in run {
-                if let Some(lane) = self.resting.messages.remove(offset) {
-                    self.ready.insert(offset, lane);
-                    awake.push(offset);
-                }
-            }
-        }
-        let Resting { messages, times, .. } = &mut self.resting;
-        times.sweep(|offset| messages.contains(offset));
+        let mut awake = self.resting.times.take(now);
+        awake.retain(|offset| self.resting.take(*offset).map(|lane| self.ready.insert(*offset, lane)).is_some());
         awake
     }
 
@@ -98,9 +91,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     }
 
     /// The first ready messages with a due time after this one, by due time and offset: at most so
-    /// many. It looks at all due times, but keeps only what it returns.
+    /// many.
     #[must_use]
     pub fn due_after(&self, after: (u64, u64), most: usize) -> Vec<(u64, u64)> {
-        self.timetable.after(after, most, |offset| self.ready.contains(offset))
+        let is_listed = |place: &(u64, u64)| *place > after && self.ready.contains(place.1);
+        self.timetable.iter_from(after.0).filter(is_listed).take(most).collect()
     }
 }

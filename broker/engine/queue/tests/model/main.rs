@@ -386,6 +386,7 @@ proptest! {
             prop_assert_eq!([0, 1, 2].map(|hash| queue.any_group(|other| other == hash)), depths.map(|depth| depth > 0));
             let deepest = queue.top_groups(1).deepest.first().map_or(0, |group| group.messages);
             prop_assert_eq!(Some(deepest), depths.into_iter().max());
+            prop_assert!(queue.head().is_none_or(|head| queue.upcoming(2)[0] == head), "the prediction starts elsewhere");
             prop_assert_eq!(queue.first_ready(), model.ready().map(|(o, _)| o).min());
             if model.rules.max_bytes.is_some() {
                 prop_assert_eq!(queue.body_bytes(), model.bodies());
@@ -401,8 +402,7 @@ proptest! {
             for (o, m) in &model.messages {
                 prop_assert_eq!(queue.is_reserved(*o), m.site.is_some());
                 prop_assert_eq!(queue.is_first_sent(*o), m.first);
-                let goes_out = matches!(m.place, Place::Ready | Place::Coming | Place::Waiting);
-                prop_assert_eq!(queue.is_to_go_out(*o), goes_out);
+                prop_assert_eq!(queue.waiting_for_sites().any(|waiting| waiting == *o), m.place == Place::Waiting);
             }
             for key in 0..11u8 {
                 let held: Vec<u64> = queue.held_by(|k| *k == key).into_iter().map(|h| h.0).collect();

@@ -1,22 +1,34 @@
-//! A bounded cache of the message bodies that are delivered next. While the queue is short, it is
-//! filled from entries as they commit; when the queue is long, by reads of the log ahead of the
-//! consumers.
+//! A bounded cache of the message bodies that leave the queue next, in whatever order that is.
 //!
-//! In a queue with message groups, a cached message may stay blocked indefinitely. Such messages are evicted,
-//! and read again when their turn comes.
+//! While the queue is short, the cache is filled from entries as they commit. Otherwise the leader predicts the next
+//! messages, and those that the cache lacks form a *plan*. A plan is read in log order, so it reads each entry at most
+//! once. Plans start small, so that the first delivery is quick, and grow while their messages are consumed.
 
 mod cache;
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
-use warren_queue::Queue;
-use warren_queue_messages::ConsumerKey;
+use warren_queue::Counts;
+use warren_ranges::RangeSet;
 use warren_replication::record;
+use warren_replication::types::Index;
 
 use crate::seek::{Seek, Wanted};
 use crate::settings::Settings;
-use cache::Cache;
+use cache::{Cache, Slot};
+
+/// The bounds of a prediction in messages. The upper one bounds the time of the turn that makes it.
+const MIN_PLAN: usize = 16;
+const MAX_PLAN: usize = 1 << 17;
+/// The factor by which each plan may exceed the previous one.
+const GROWTH: usize = 8;
+/// A queue in scattered order may cache this part of its log. Each plan then passes over the whole log.
+const LOG_SHARE: u64 = 4;
+/// The marks of a log are at most about this part of it apart.
+const MARK_SHARE: u64 = 1_024;
 
 /// The bytes of bodies that all queues of the shard keep in memory.
 #[derive(Debug, Default)]
@@ -24,195 +36,250 @@ pub(crate) struct Budget {
     pub(crate) used: usize,
 }
 
+/// The receivers of bodies. Each has an order of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taker {
+    Consumers,
+    Sites,
+    Mover,
+}
+
+impl Taker {
+    const ALL: [Self; 3] = [Self::Consumers, Self::Sites, Self::Mover];
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bodies {
-    cached: Cache,
-    bytes: usize,
-    /// Every ready message below this offset is, or was, in the cache.
-    filled_to: u64,
-    /// The message that a delivery is waiting for.
-    missing: Option<u64>,
-    /// Bytes of entries that were taken in since blocked messages were last evicted.
-    unswept: usize,
-    /// `filled_to` at that time.
-    swept_to: u64,
+    cache: Cache,
+    /// The messages to read, ascending.
+    plan: VecDeque<u64>,
+    /// Whether the last prediction was far from log order.
+    is_scattered: bool,
+    /// For each taker, the message that it waits for, and whether it has asked for any since the last plan.
+    takers: [(Option<u64>, bool); 3],
+    /// The first offset of the last entry that was cached behind a backlog, and the bytes of such entries since a taker
+    /// has asked for one of the newest messages.
+    unclaimed: (u64, usize),
+    /// The number of messages that were taken since the last plan.
+    taken: usize,
+    /// The number of messages that the last plan for a missing one added, and the last plan that read ahead.
+    added: (usize, usize),
+    /// The mean size of a cached message in bytes, after the last read.
+    mean: usize,
+    /// The first offset and the index of the last entry that was read, and the offset after it.
+    last_read: Option<(u64, Index, u64)>,
     pub(crate) seek: Seek,
 }
 
 impl Bodies {
-    /// Removes and returns this message, if it is in the cache.
+    /// Removes and returns this message. If it is not in the cache, it is read next.
     #[inline]
-    pub(crate) fn take(&mut self, offset: u64, budget: &mut Budget) -> Option<Message> {
-        let message = self.cached.remove(offset)?;
-        self.bytes -= message.weight();
-        budget.used -= message.weight();
-        Some(message)
+    pub(crate) fn take(&mut self, offset: u64, taker: Taker, budget: &mut Budget) -> Option<Message> {
+        let message = self.cache.get(offset);
+        self.takers[taker as usize] = (message.is_none().then_some(offset), true);
+        if offset >= self.unclaimed.0 {
+            self.unclaimed.1 = 0;
+        }
+        if message.is_some() {
+            self.taken += 1;
+            self.forget(offset, budget);
+        }
+        message
     }
 
     /// A copy of this message, if it is in the cache.
     pub(crate) fn get(&self, offset: u64) -> Option<Message> {
-        self.cached.get(offset).cloned()
+        self.cache.get(offset)
     }
 
     pub(crate) fn contains(&self, offset: u64) -> bool {
-        self.cached.get(offset).is_some()
+        self.cache.contains(offset)
     }
 
-    /// A delivery waits for this message.
-    pub(crate) fn miss(&mut self, offset: u64) {
-        self.missing = Some(offset);
+    /// The message has left the queue, or a consumer has received it from elsewhere.
+    #[inline]
+    pub(crate) fn forget(&mut self, offset: u64, budget: &mut Budget) {
+        self.change(budget, |cache| cache.remove(offset));
     }
 
-    /// Takes in a committed entry whose messages begin at `first`, before the queue knows them.
-    /// They are kept only while the queue is short enough.
+    #[inline]
+    fn change(&mut self, budget: &mut Budget, change: impl FnOnce(&mut Cache)) {
+        budget.used -= self.cache.bytes();
+        change(&mut self.cache);
+        budget.used += self.cache.bytes();
+    }
+
+    /// Takes in a committed entry with so many messages before the queue knows them, if they are likely to leave soon.
     pub(crate) fn committed(
         &mut self,
-        entry: &Bytes,
-        first: u64,
-        queue: &Queue<ConsumerKey>,
+        (entry, messages): (&Bytes, usize),
+        queue: Counts,
         budget: &mut Budget,
         settings: &Settings,
     ) {
-        let idle = !queue.has_room();
-        let shard_limit = if idle { settings.shard_cache / 2 } else { settings.shard_cache };
-        if self.bytes >= settings.queue_cache
-            || budget.used >= shard_limit
-            || self.filled_to > first
-            || queue.first_ready_from(self.filled_to).is_some()
-        {
+        let is_short = queue.ready <= self.cache.len() as u64 && self.cache.bytes() < settings.queue_cache;
+        // The older messages may wait for their groups, and the new ones may not have to.
+        let may_overtake = queue.wanting && self.unclaimed.1 < settings.queue_cache / 4;
+        let shard_limit = if queue.consumers == 0 { settings.shard_cache / 2 } else { settings.shard_cache };
+        if !(is_short || may_overtake) || self.cache.bytes() >= 2 * settings.queue_cache || budget.used >= shard_limit {
             return;
         }
-        let Ok(messages) = record::messages(entry) else { return };
-        self.sweep(entry.len(), queue, budget, settings);
-        for (offset, message) in messages {
-            self.insert(offset.0, message, budget);
-            self.filled_to = offset.0 + 1;
+        if !is_short {
+            self.unclaimed =
+                (record::offsets(entry).map_or(0, |offsets| offsets.start), self.unclaimed.1 + entry.len());
+        }
+        let mut slots = Vec::with_capacity(messages);
+        if record::rows(entry, |offset, row| slots.push(Slot::new(offset.0, &row, entry))).is_ok() {
+            self.change(budget, |cache| cache.insert(entry, slots, true));
         }
     }
 
-    /// Counts the bytes of entries that are about to be taken in. After each cache's worth, it evicts the
-    /// messages that have been blocked since the last time. Each of them keeps its whole entry in memory.
-    fn sweep(&mut self, bytes: usize, queue: &Queue<ConsumerKey>, budget: &mut Budget, settings: &Settings) {
-        if !queue.has_groups() {
-            return;
-        }
-        self.cached.scatter();
-        self.unswept += bytes;
-        if self.unswept >= settings.queue_cache {
-            let below = std::mem::replace(&mut self.swept_to, self.filled_to);
-            self.unswept = 0;
-            self.evict(budget, |offset| offset < below && queue.is_blocked(offset));
-        }
+    /// The bytes that this queue may cache. One read's worth is allowed even beyond the shard's limit, as otherwise a
+    /// shard whose cache is full would never deliver.
+    fn limit(&self, log_bytes: u64, budget: &Budget, settings: &Settings) -> usize {
+        let scattered =
+            if self.is_scattered { usize::try_from(log_bytes / LOG_SHARE).unwrap_or(usize::MAX) } else { 0 };
+        let free = settings.shard_cache.saturating_sub(budget.used - self.cache.bytes());
+        scattered.min(settings.shard_cache / 2).max(settings.queue_cache).min(free.max(settings.read_bytes))
     }
 
-    fn evict(&mut self, budget: &mut Budget, is_evicted: impl Fn(u64) -> bool) {
-        let freed = self.cached.evict(is_evicted);
-        self.bytes -= freed;
-        budget.used -= freed;
-    }
-
-    /// Whether a read has to stop filling the cache. One read's worth is kept even beyond the shard's limit, as
-    /// otherwise a shard whose cache is full would never deliver.
-    fn is_full(&self, budget: &Budget, settings: &Settings) -> bool {
-        self.bytes >= settings.queue_cache || (budget.used >= settings.shard_cache && self.bytes >= settings.read_bytes)
-    }
-
-    /// A ready message has left the queue, by a purge or a late settle.
-    pub(crate) fn forget(&mut self, offset: u64, budget: &mut Budget) {
-        self.take(offset, budget);
-    }
-
-    /// A selective consumer has got a message, which may be anywhere in the cache.
-    pub(crate) fn forget_anywhere(&mut self, offset: u64, budget: &mut Budget) {
-        self.cached.scatter();
-        self.forget(offset, budget);
-    }
-
-    /// The part of the log to read next, if any.
-    pub(crate) fn wanted(&mut self, queue: &Queue<ConsumerKey>, settings: &Settings) -> Option<Wanted> {
+    /// The part of the log to read next, if any, and how many bytes. `predict` returns up to so many messages that a
+    /// taker needs next, in its order.
+    pub(crate) fn wanted(
+        &mut self,
+        predict: impl Fn(Taker, usize) -> Vec<u64>,
+        log_bytes: u64,
+        budget: &mut Budget,
+        settings: &Settings,
+    ) -> Option<(Wanted, usize)> {
         if self.seek.is_reading() {
             return None;
         }
-        if let Some(wanted) = self.seek.next() {
-            return Some(wanted);
+        let is_unplanned = |offset: u64| !self.cache.contains(offset) && self.plan.binary_search(&offset).is_err();
+        let is_urgent = self.missing().any(is_unplanned);
+        // Waiting until half of the messages are taken pays for the prediction.
+        if is_urgent || (self.plan.is_empty() && self.taken >= self.cache.len().max(1)) {
+            self.make_plan(predict, is_urgent, log_bytes, budget, settings);
         }
-        if let Some(offset) = self.missing.take() {
-            return Some(Wanted::Offset(offset));
-        }
-        // Reads ahead, so that consumers do not have to wait.
-        if queue.counts().consumers == 0 || self.bytes * 2 >= settings.queue_cache {
-            return None;
-        }
-        queue.first_ready_from(self.filled_to).map(Wanted::Offset)
+        let (first, last) = (*self.plan.front()?, *self.plan.back()?);
+        let wanted = match self.last_read {
+            Some((_, index, end)) if first >= end => Wanted::Index(index.next(), first),
+            Some((start, index, _)) if first >= start => Wanted::Index(index, first),
+            _ => Wanted::Offset(first),
+        };
+        let is_contiguous = self.plan.len() > 1 && last - first < self.plan.len() as u64;
+        let is_dense = is_contiguous || self.plan.len() as u64 > MARK_SHARE;
+        let single = usize::try_from(log_bytes / MARK_SHARE).unwrap_or(usize::MAX).max(1);
+        Some((wanted, if is_dense { settings.read_bytes } else { settings.read_bytes.min(single) }))
     }
 
-    /// Handles the answer to a read.
+    fn missing(&self) -> impl Iterator<Item = u64> + use<> {
+        self.takers.into_iter().filter_map(|(missing, _)| missing)
+    }
+
+    fn make_plan(
+        &mut self,
+        predict: impl Fn(Taker, usize) -> Vec<u64>,
+        is_urgent: bool,
+        log_bytes: u64,
+        budget: &mut Budget,
+        settings: &Settings,
+    ) {
+        let limit = self.limit(log_bytes, budget, settings);
+        let capacity = limit.checked_div(self.mean).unwrap_or(MIN_PLAN).clamp(1, 2 * MAX_PLAN);
+        let takers: Vec<Taker> = Taker::ALL.into_iter().filter(|taker| self.takers[*taker as usize].1).collect();
+        let predict = |count: usize| -> Vec<u64> {
+            takers.iter().flat_map(|taker| predict(*taker, count.div_ceil(takers.len()))).collect()
+        };
+        // Messages for which the prediction was wrong would otherwise fill the cache.
+        if self.cache.bytes() > if is_urgent { limit } else { limit / 4 * 3 } {
+            let mut kept = predict(if is_urgent { capacity / 2 } else { capacity });
+            kept.sort_unstable();
+            self.change(budget, |cache| cache.retain(|offset| kept.binary_search(&offset).is_ok()));
+        }
+        let last = if is_urgent { self.added.0 } else { self.added.0.max(self.added.1) };
+        let more = (last * GROWTH).clamp(MIN_PLAN, MAX_PLAN).min(capacity);
+        let mut next = predict(if is_urgent { more } else { capacity.min(self.cache.len() + more) });
+        if next.len() > MIN_PLAN {
+            self.is_scattered = next.windows(2).filter(|pair| pair[0] > pair[1]).count() * 3 > next.len();
+        }
+        next.extend(self.missing());
+        next.retain(|offset| !self.cache.contains(*offset));
+        next.sort_unstable();
+        next.dedup();
+        *(if is_urgent { &mut self.added.0 } else { &mut self.added.1 }) = next.len();
+        (self.plan, self.taken) = (next.into(), 0);
+        self.takers = self.takers.map(|(missing, _)| (missing, missing.is_some()));
+    }
+
+    /// Handles the answer to a read. `live` are the messages in the queue.
     pub(crate) fn read(
         &mut self,
         request: u64,
         entries: &[Bytes],
-        queue: &Queue<ConsumerKey>,
+        (live, log_bytes): (&RangeSet, u64),
         budget: &mut Budget,
         settings: &Settings,
     ) {
-        let Some(want) = self.seek.answered(request) else { return };
-        // A cache that is full without the next message would otherwise cause one read per delivery.
-        if queue.has_groups() && queue.head() == Some(want) && self.is_full(budget, settings) {
-            self.evict(budget, |_| true);
+        if self.seek.answered(request).is_none() {
+            return;
         }
-        self.sweep(entries.iter().map(Bytes::len).sum(), queue, budget, settings);
-        let mut end = None;
-        let mut reached = false;
-        let mut full = false;
+        // The sizes of the planned messages were an estimate.
+        let limit = self.limit(log_bytes, budget, settings);
+        let (before, mut is_read) = ((self.cache.len(), self.cache.bytes()), false);
         for entry in entries {
-            let Ok(messages) = record::messages(entry) else { break };
-            for (offset, message) in messages {
-                reached |= offset.0 >= want;
-                full |= self.is_full(budget, settings);
-                if full && offset.0 > want {
-                    break;
-                }
-                // With priorities, the messages before the wanted one may not be next for long, so
-                // a full cache takes only the wanted one.
-                if (!full || offset.0 == want) && queue.is_to_go_out(offset.0) {
-                    self.insert(offset.0, message, budget);
-                }
-                self.filled_to = self.filled_to.max(offset.0 + 1);
+            let (Ok(offsets), Ok(position)) = (record::offsets(entry), record::position(entry)) else { break };
+            let Some(first) = self.plan.front() else { break };
+            (self.last_read, is_read) = (Some((offsets.start, position.index, offsets.end)), true);
+            if *first < offsets.end {
+                self.read_entry(entry, offsets.end, live, self.cache.bytes() < limit + limit / 4, budget);
             }
-            // The search for the wanted message continues even if the cache is full.
-            if full && reached {
-                break;
-            }
-            end = record::position(entry).ok().map(|position| position.index);
         }
-        if !reached && queue.is_to_go_out(want) {
-            self.seek.fell_short(end, want);
+        if let Some(mean) = (self.cache.bytes() - before.1).checked_div(self.cache.len() - before.0) {
+            self.mean = if self.mean == 0 { mean } else { (self.mean * 7 + mean) / 8 };
+        }
+        if !is_read {
+            (self.plan, self.last_read) = (VecDeque::new(), None);
+        }
+        // A taker that still lacks its message asks again.
+        for (missing, _) in &mut self.takers {
+            missing.take_if(|offset| self.plan.front().is_none_or(|first| *offset < *first));
         }
     }
 
-    #[inline]
-    fn insert(&mut self, offset: u64, message: Message, budget: &mut Budget) {
-        let weight = message.weight();
-        if self.cached.insert(offset, message) {
-            self.bytes += weight;
-            budget.used += weight;
+    /// Caches the planned messages of an entry that ends at this offset. Without room, only missing ones are cached.
+    fn read_entry(&mut self, entry: &Bytes, end: u64, live: &RangeSet, has_room: bool, budget: &mut Budget) {
+        if !has_room {
+            let missing: Vec<u64> = self.missing().collect();
+            self.plan.retain(|offset| missing.contains(offset));
+        }
+        let planned: Vec<u64> = self.plan.drain(..self.plan.partition_point(|offset| *offset < end)).collect();
+        // If the plan ends in the middle of a run, the next one would read this entry again.
+        let is_run = planned.len() > 1 && planned[planned.len() - 1] - planned[0] < planned.len() as u64;
+        let rest_from = planned.last().filter(|_| is_run && self.plan.is_empty()).map_or(u64::MAX, |last| last + 1);
+        let (mut planned, mut slots) = (planned.into_iter().peekable(), Vec::new());
+        let decoded = record::rows(entry, |offset, row| {
+            while planned.next_if(|planned| *planned < offset.0).is_some() {}
+            let is_wanted = planned.peek() == Some(&offset.0) || offset.0 >= rest_from;
+            if is_wanted && live.contains(offset.0) && !self.cache.contains(offset.0) {
+                slots.push(Slot::new(offset.0, &row, entry));
+            }
+        });
+        if decoded.is_ok() {
+            let is_sequential = !self.is_scattered;
+            self.change(budget, |cache| cache.insert(entry, slots, is_sequential));
         }
     }
 
-    /// Gives back the room of a burst that is over.
+    /// Frees the memory of a burst that is over.
     pub(crate) fn rest(&mut self) {
-        self.cached.shrink();
-    }
-
-    /// Drops everything, and reads ahead from this offset.
-    pub(crate) fn restart_at(&mut self, offset: u64, budget: &mut Budget) {
-        self.clear(budget);
-        self.filled_to = offset;
+        self.cache.shrink();
+        self.plan.shrink_to_fit();
     }
 
     /// Drops everything.
     pub(crate) fn clear(&mut self, budget: &mut Budget) {
-        budget.used -= self.bytes;
+        budget.used -= self.cache.bytes();
         *self = Self::default();
     }
 }

@@ -58,7 +58,7 @@ impl Leader {
         if !weights.is_empty() {
             if let Some(entry) = &entry {
                 self.traces.kept(&cluster.settings.bare, entry, &self.assignment);
-                self.supply.bodies.committed(entry, first_offset.0, queue, budget, cluster.settings);
+                self.supply.bodies.committed((entry, weights.len()), queue.counts(), budget, cluster.settings);
                 if let Some(scan) = self.scan.as_mut().filter(|_| !self.supply.bodies.contains(first_offset.0)) {
                     scan.committed(index, entry, budget, cluster.settings);
                 }
@@ -73,7 +73,7 @@ impl Leader {
             if moving {
                 self.moves.over(offset.0);
             }
-            self.intake.settled(offset.0);
+            self.intake.settled(offset.0, queue_state.live());
             self.retries.settled(offset.0);
             match queue.settled(offset.0) {
                 Some(key) => {

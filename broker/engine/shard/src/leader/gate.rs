@@ -117,7 +117,7 @@ impl Leader {
         }
         if knows {
             dedup_keys::terms(&self.rules, bare, messages, &mut terms);
-            self.release_keys(&mut terms, log);
+            self.find_queued_keys(&mut terms, log);
         }
         Some(Box::new(terms))
     }

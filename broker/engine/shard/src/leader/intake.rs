@@ -146,11 +146,11 @@ impl Intake {
     }
 
     /// A message has left the queue.
-    pub(super) fn settled(&mut self, offset: u64) {
+    pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
         if !self.todo.is_empty() {
             self.todo.remove_one(offset);
         }
-        self.schedule.settled(offset);
+        self.schedule.settled(offset, live);
         if self.rules.releases_keys {
             self.keys.remove(offset);
         }
@@ -161,8 +161,11 @@ impl Intake {
         if self.seek.is_reading() {
             return None;
         }
-        let next = self.seek.next();
-        self.todo.first().map(|first| next.unwrap_or(Wanted::Offset(first)))
+        let first = self.todo.first()?;
+        Some(match self.seek.next() {
+            Some(Wanted::Index(index, from)) if from <= first => Wanted::Index(index, first),
+            _ => Wanted::Offset(first),
+        })
     }
 
     /// Handles the answer to a read.
@@ -179,9 +182,9 @@ impl Intake {
             });
             last = record::position(entry).ok().map(|position| position.index);
         }
-        if self.todo.first() == Some(want) {
-            self.seek.fell_short(last, want);
-        }
+        // Continuing after these entries spares a search from the log's last mark.
+        let end = entries.last().and_then(|entry| record::offsets(entry).ok()).map_or(want, |offsets| offsets.end);
+        self.seek.fell_short(last, end);
     }
 
     /// Adds a message to the queue, with everything that its envelope says about its stay there.

@@ -5,7 +5,7 @@
 //! - `commits` applies committed entries, `delivering` serves consumers and gets, `reads` asks the store
 //! - `gate` refuses publishes, `closing` shuts the queue, `intake` takes committed messages in
 //! - `senders` recognizes publishes that come again over another connection
-//! - `queued_keys` releases deduplication keys when their messages leave
+//! - `queued_keys` releases deduplication keys when their messages leave, `key_expiry` when their time is over
 //! - `supply` keeps the next bodies ready, `moves` lists what moves to other queues
 //! - `backlogs` retries the moves that a target queue has refused or that have no route
 //! - `questions` are requests that wait for an answer, `departed` cleans up after clients
@@ -35,6 +35,7 @@ mod gate;
 mod groups;
 mod held_publishes;
 mod intake;
+mod key_expiry;
 mod log;
 mod messages;
 mod moves;
@@ -90,6 +91,7 @@ pub(crate) use departed::Departed;
 use gate::Gate;
 use held_publishes::HeldPublishes;
 use intake::Intake;
+use key_expiry::KeyExpiry;
 pub(crate) use log::Log;
 use moves::Moves;
 use notes::Unapplied;
@@ -126,6 +128,7 @@ pub(crate) struct Leader {
     /// Exists once the inherited log is committed.
     queue: Option<Queue<ConsumerKey>>,
     intake: Intake,
+    key_expiry: KeyExpiry,
     gate: Gate,
     held_publishes: HeldPublishes,
     pub(crate) supply: Supply,
@@ -214,6 +217,7 @@ impl Leader {
             review: Review { delay: cluster.settings.review_delay, due: None },
             released: false,
             queue: None,
+            key_expiry: KeyExpiry::default(),
             gate: Gate::default(),
             held_publishes: HeldPublishes::default(),
             supply: Supply::default(),
@@ -295,7 +299,7 @@ impl Leader {
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
         let queue = self.queue.as_ref().filter(|_| !self.rules.standby)?;
         // The wall clock may be set, so this is looked at again soon.
-        let dues = [queue.next_due(), queue.next_check(), queue.next_wake()];
+        let dues = [queue.next_due(), queue.next_check(), queue.next_wake(), self.key_expiry.due];
         let message = dues.into_iter().flatten().min().map(|due| {
             let millis = due.saturating_sub(clock.wall).min(LOOK_AGAIN);
             clock.now.plus_micros(millis * 1_000)
@@ -429,9 +433,6 @@ impl Leader {
         self.work_off(log, cluster);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {
-            if queue.floor().is_some() {
-                self.supply.bodies.restart_at(0, budget);
-            }
             queue.open();
             self.work_off(log, cluster);
         }
@@ -469,6 +470,11 @@ impl Leader {
         self.turn_away(log);
         self.wake(log, cluster);
         self.expire(self.fresh, log, cluster);
+        if self.rules.kind != Kind::Delayed && self.queue.as_ref().is_some_and(Queue::is_behind) {
+            // Expired messages must be neither delivered nor counted. The next turn or tick continues.
+            self.fresh = u64::MAX;
+            return None;
+        }
         self.record_recipients(log, cluster);
         let wanted_elsewhere = self.is_wanted_elsewhere();
         if let Some(queue) = &mut self.queue
@@ -511,6 +517,7 @@ impl Leader {
         self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
         self.record_mover(log, cluster);
         self.note_usage(log);
+        self.key_expiry.run(&self.rules, cluster.wall, log);
         self.request(cluster.now).or_else(|| self.resize_request(log))
     }
 

@@ -10,19 +10,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
-use warren_replication::record;
 use warren_replication::types::{Moment, Offset, QueueId};
 
 use super::backlogs::Backlogs;
-use crate::bodies::{Bodies, Budget};
-use crate::seek::{Seek, Wanted};
+use crate::bodies::{Bodies, Budget, Taker};
 use crate::settings::Settings;
 use crate::step::{Deferral, Transfer};
 
@@ -39,17 +36,23 @@ struct Moving {
 pub(crate) struct Moves {
     /// Not handed to the mover yet.
     waiting: BTreeMap<Reason, RangeSet>,
+    /// Messages that have come due are handed out in sweeps over the log, and this one continues at this offset.
+    /// Going back for each new one would read an entry per message.
+    sweep: u64,
     /// Handed to the mover.
     moving: FxHashMap<u64, Moving>,
     moving_bytes: usize,
     backlogs: Backlogs,
     /// To be handed to the mover at the end of this turn.
     out: Vec<Transfer>,
-    pub(super) seek: Seek,
     /// Whether the mover has been given anything in this epoch.
     begun: bool,
     /// See [`Transfer::floor`].
     pub(super) has_origins: bool,
+}
+
+const fn is_timed(reason: Reason) -> bool {
+    matches!(reason, Reason::Due | Reason::Expired)
 }
 
 impl Moves {
@@ -113,6 +116,7 @@ impl Moves {
     /// Queues deferred messages again whose retry is due. One backlog gets at most half the window.
     pub(super) fn retry(&mut self, now: Moment, settings: &Settings) {
         for (offset, reason) in self.backlogs.retry(now, settings.transfer_messages.div_ceil(2)) {
+            self.sweep = 0;
             self.waiting.entry(reason).or_default().insert_one(offset);
         }
     }
@@ -154,7 +158,15 @@ impl Moves {
     }
 
     fn first(&self) -> Option<(u64, Reason)> {
-        self.waiting.iter().filter_map(|(reason, waiting)| Some((waiting.first()?, *reason))).min()
+        let first_of = |(reason, waiting): (&Reason, &RangeSet)| {
+            Some((waiting.first_from(self.start(*reason)).or(waiting.first())?, *reason))
+        };
+        self.waiting.iter().filter_map(first_of).min()
+    }
+
+    /// The offset from which messages are handed out for this reason, before the lower ones.
+    fn start(&self, reason: Reason) -> u64 {
+        if is_timed(reason) { self.sweep } else { 0 }
     }
 
     fn has_room(&self, settings: &Settings) -> bool {
@@ -162,7 +174,12 @@ impl Moves {
     }
 
     fn hand_out(&mut self, offset: u64, reason: Reason, message: Message, queue_state: &QueueState) {
-        self.waiting.get_mut(&reason).map(|waiting| waiting.remove_one(offset));
+        if let Some(waiting) = self.waiting.get_mut(&reason) {
+            waiting.remove_one(offset);
+            if is_timed(reason) {
+                self.sweep = waiting.first_from(offset).unwrap_or(0);
+            }
+        }
         self.moving.insert(offset, Moving { reason, weight: message.weight(), then: None });
         self.moving_bytes += message.weight();
         let (offset, resumption) = (Offset(offset), self.backlogs.resumption(offset));
@@ -180,44 +197,21 @@ impl Moves {
     ) {
         while self.has_room(settings)
             && let Some((offset, reason)) = self.first()
-            && let Some(message) = match reason {
-                Reason::Waiting => bodies.get(offset),
-                _ => bodies.take(offset, budget),
-            }
+            && let Some(message) = bodies.take(offset, Taker::Mover, budget)
         {
             self.hand_out(offset, reason, message, queue_state);
         }
     }
 
-    /// The part of the log to read next, if any.
-    pub(super) fn wanted(&mut self, settings: &Settings) -> Option<Wanted> {
-        if self.seek.is_reading() || !self.has_room(settings) {
-            return None;
-        }
-        let next = self.seek.next();
-        self.first().map(|(offset, _)| next.unwrap_or(Wanted::Offset(offset)))
-    }
-
-    /// Handles the answer to a read.
-    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue_state: &QueueState, settings: &Settings) {
-        let Some(want) = self.seek.answered(request) else { return };
-        let mut last = None;
-        for entry in entries {
-            let Ok(messages) = record::messages(entry) else { break };
-            for (offset, message) in messages {
-                let reason =
-                    self.waiting.iter().find(|(_, waiting)| waiting.contains(offset.0)).map(|(reason, _)| *reason);
-                if let Some(reason) = reason
-                    && self.has_room(settings)
-                {
-                    self.hand_out(offset.0, reason, message, queue_state);
-                }
-            }
-            last = record::position(entry).ok().map(|position| position.index);
-        }
-        if self.has_room(settings) && self.first().is_some_and(|(first, _)| first == want) {
-            self.seek.fell_short(last, want);
-        }
+    /// Up to `limit` of the messages that are handed out next.
+    pub(super) fn upcoming(&self, limit: usize) -> Vec<u64> {
+        let reasons = self.waiting.values().filter(|waiting| !waiting.is_empty()).count();
+        let of_reasons = self.waiting.iter().flat_map(|(reason, waiting)| {
+            let start = self.start(*reason);
+            let earlier = waiting.iter().flatten().take_while(move |offset| *offset < start);
+            waiting.iter_from(start).flatten().chain(earlier).take(limit.div_ceil(reasons.max(1)))
+        });
+        of_reasons.collect()
     }
 
     /// The messages to hand to the mover in this turn.

@@ -6,23 +6,43 @@ use warren_queue::Kind;
 use warren_replication::replica::Replica;
 
 use super::Leader;
-use crate::bodies::Budget;
+use crate::bodies::{Budget, Taker};
 use crate::cluster_view::ClusterView;
 use crate::local_queue::Reader;
 use crate::seek::Wanted;
 use crate::settings::Settings;
 
 impl Leader {
-    /// The part of the log that this reader needs next, if any.
-    pub(crate) fn wanted(&mut self, reader: Reader, cluster: &ClusterView<'_>) -> Option<Wanted> {
-        let queue = self.queue.as_ref()?;
+    /// The part of the log that this reader needs next, if any, and how many bytes of it.
+    pub(crate) fn wanted(
+        &mut self,
+        reader: Reader,
+        replica: &Replica,
+        budget: &mut Budget,
+        cluster: &ClusterView<'_>,
+    ) -> Option<(Wanted, usize)> {
+        let (queue, settings) = (self.queue.as_ref()?, cluster.settings);
         match reader {
-            Reader::Intake => self.intake.wanted(),
-            Reader::Moves => self.moves.wanted(cluster.settings),
+            Reader::Intake => Some((self.intake.wanted()?, settings.read_bytes)),
+            Reader::Bodies => {
+                let moves_when_due = self.rules.kind == Kind::Delayed || self.rules.dead_letter.is_some();
+                let predict = |taker, limit| match taker {
+                    Taker::Consumers => queue.upcoming(limit),
+                    Taker::Sites => queue.waiting_for_sites().chain(queue.upcoming(limit)).take(limit).collect(),
+                    Taker::Mover => {
+                        let later = queue.by_due_time().take(if moves_when_due { limit } else { 0 });
+                        let later = later.filter(|offset| queue.is_ready(*offset));
+                        self.moves.upcoming(limit).into_iter().chain(later).take(limit).collect()
+                    }
+                };
+                self.supply.bodies.wanted(predict, replica.log_bytes(), budget, settings)
+            }
             _ if self.rules.kind == Kind::Delayed => None,
-            Reader::Bodies => self.supply.bodies.wanted(queue, cluster.settings),
-            Reader::Scan => self.scan.as_mut()?.wanted(),
-            Reader::Statistics if self.has_served => self.statistics.wanted(queue, &self.supply.bodies, cluster.now),
+            Reader::Scan => Some((self.scan.as_mut()?.wanted()?, settings.read_bytes)),
+            Reader::Statistics if self.has_served => {
+                let bytes = if queue.unweighed().is_empty() { settings.read_bytes } else { settings.sample_bytes };
+                Some((self.statistics.wanted(queue, &self.supply.bodies, cluster.now)?, bytes))
+            }
             _ => None,
         }
     }
@@ -31,7 +51,6 @@ impl Leader {
     pub(crate) fn asked(&mut self, reader: Reader, request: u64, wanted: Wanted) {
         let seek = match reader {
             Reader::Intake => &mut self.intake.seek,
-            Reader::Moves => &mut self.moves.seek,
             Reader::Scan => &mut self.scan.get_or_insert_default().seek,
             Reader::Statistics => &mut self.statistics.seek,
             _ => &mut self.supply.bodies.seek,
@@ -52,12 +71,14 @@ impl Leader {
         self.supply.look_for_bodiless(entries, replica.queue_state());
         match reader {
             Reader::Intake => self.intake.read(request, entries, queue, &settings.bare),
-            Reader::Moves => self.moves.read(request, entries, replica.queue_state(), settings),
             Reader::Scan => {
                 self.scan.iter_mut().for_each(|scan| scan.read(request, entries, replica.commit(), budget, settings))
             }
             Reader::Statistics => self.statistics.read(request, entries, queue, replica, &settings.bare),
-            _ => self.supply.bodies.read(request, entries, queue, budget, settings),
+            _ => {
+                let log = (replica.queue_state().live(), replica.log_bytes());
+                self.supply.bodies.read(request, entries, log, budget, settings);
+            }
         }
     }
 

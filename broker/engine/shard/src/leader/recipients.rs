@@ -137,7 +137,6 @@ impl Leader {
         if queue.floor().is_none() {
             let floor = if mutation::on(Mutation::DeliverBelowFloor) { 0 } else { self.takeover.floor };
             queue.open_from(floor);
-            self.supply.bodies.restart_at(floor, budget);
         }
         // Only an open queue expires messages, and an expired one must not be delivered.
         let now = cluster.wall.max(log.queue_state().time());

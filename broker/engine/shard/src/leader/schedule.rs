@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::{Envelope, Message, ScheduleCommand};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
+use warren_ranges::{PackedSet, RangeSet};
 
 use crate::dedup_keys;
 use crate::schedule::StoredCommand;
@@ -33,8 +34,8 @@ struct Moved {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Schedule {
     /// Ids with offsets, also of some messages that have left.
-    ids: BTreeSet<(Id, u64)>,
-    sweep_at: usize,
+    ids: PackedSet<(Id, u64)>,
+    swept_to: Option<(Id, u64)>,
     moved: BTreeMap<u64, Moved>,
     /// Commands in the log, with the number of messages that still need them.
     commands: FxHashMap<u64, usize>,
@@ -64,10 +65,6 @@ impl Schedule {
             return true;
         }
         if let Some(id) = envelope.id.as_ref().filter(|id| !id.is_empty()) {
-            if self.ids.len() >= self.sweep_at.max(FEW) {
-                self.ids.retain(|(_, offset)| queue.contains(*offset));
-                self.sweep_at = self.ids.len() * 2;
-            }
             self.ids.insert((id_of(id), offset));
         }
         false
@@ -113,8 +110,14 @@ impl Schedule {
         }
     }
 
-    /// A message or a command has left the log permanently.
-    pub(super) fn settled(&mut self, offset: u64) {
+    /// A message or a command has left the log permanently. `live` are those that remain.
+    pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
+        if self.ids.len() > FEW && self.ids.len() as u64 > live.len() * 2 {
+            match live.is_empty() {
+                true => self.ids = PackedSet::default(),
+                false => self.ids.sweep(&mut self.swept_to, |(_, offset)| live.contains(offset)),
+            }
+        }
         if self.moved.is_empty() && self.moving.is_empty() && self.over.is_empty() {
             return;
         }
@@ -132,7 +135,7 @@ impl Schedule {
     /// The messages that wait under this id, ascending.
     pub(super) fn waiting(&self, queue: &Queue<ConsumerKey>, id: &[u8]) -> Vec<u64> {
         let id = id_of(id);
-        let all = self.ids.range((id, 0)..=(id, u64::MAX)).map(|(_, offset)| *offset);
+        let all = self.ids.iter_from((id, 0)).map_while(|(found, offset)| (found == id).then_some(offset));
         all.filter(|offset| queue.is_ready(*offset) || queue.is_resting(*offset)).collect()
     }
 

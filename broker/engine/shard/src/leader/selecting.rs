@@ -72,7 +72,7 @@ impl Leader {
         self.supply.raise_watermark_above(offset, queue, log, settings);
         let count = log.queue_state().count(Offset(offset));
         let given = queue.deliver_selected(id, weight(&message), count)?;
-        self.supply.bodies.forget_anywhere(offset, budget);
+        self.supply.bodies.forget(offset, budget);
         self.send_delivery(given, count, message, log, &settings.bare);
         Some(())
     }

@@ -16,7 +16,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::Offset;
 
 use super::Log;
-use crate::bodies::{Bodies, Budget};
+use crate::bodies::{Bodies, Budget, Taker};
 use crate::settings::Settings;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -79,10 +79,6 @@ impl Supply {
     /// there.
     pub(super) fn next(&mut self, queue: &Queue<ConsumerKey>, budget: &mut Budget) -> Option<(Offset, Message)> {
         let offset = queue.deliverable()?;
-        let message = self.bodies.take(offset, budget);
-        if message.is_none() {
-            self.bodies.miss(offset);
-        }
-        message.map(|message| (Offset(offset), message))
+        Some((Offset(offset), self.bodies.take(offset, Taker::Consumers, budget)?))
     }
 }

@@ -20,9 +20,8 @@ pub(crate) enum Reader {
     Replica(NodeId),
     /// The queue's rules need to know more about its messages.
     Intake,
+    /// Consumers, links and the mover.
     Bodies,
-    /// Messages that move to an exchange.
-    Moves,
     /// Selectors and browsers.
     Scan,
     /// Readers of a stream.
@@ -124,7 +123,7 @@ impl LocalQueue {
                     self.absorb(turn);
                 }
             }
-            Reader::Intake | Reader::Bodies | Reader::Moves | Reader::Scan | Reader::Statistics => {
+            Reader::Intake | Reader::Bodies | Reader::Scan | Reader::Statistics => {
                 if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
                     leader.read((reader, request), &entries, &copy.replica, turn.budget, turn.cluster.settings);
                 }
@@ -166,20 +165,16 @@ impl LocalQueue {
         }
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let of = (self.queue, copy.life);
-        let settings = turn.cluster.settings;
-        for reader in [Reader::Intake, Reader::Bodies, Reader::Moves, Reader::Scan, Reader::Statistics] {
-            let Some(wanted) = leader.wanted(reader, &turn.cluster) else { continue };
+        for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
+            let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, &turn.cluster) else {
+                continue;
+            };
             let first = match wanted {
                 Wanted::Offset(offset) => copy.replica.locate(Offset(offset)),
-                // The entries after a page may have been released since.
-                Wanted::Index(index, offset) if matches!(reader, Reader::Scan) => {
-                    index.max(copy.replica.locate(Offset(offset)))
-                }
-                Wanted::Index(index, _) => index,
+                // The offset may be far ahead, and the entry may have been released since.
+                Wanted::Index(index, offset) => index.max(copy.replica.locate(Offset(offset))),
             };
             let is_statistics = matches!(reader, Reader::Statistics);
-            let is_sample = is_statistics && leader.queue().is_some_and(|queue| !queue.unweighed().is_empty());
-            let max_bytes = if is_sample { settings.sample_bytes } else { settings.read_bytes };
             let read = turn.reads.ask(of, reader, first, max_bytes);
             leader.asked(reader, read.request, wanted);
             // After a failover of many queues, their statistics must not delay their deliveries.

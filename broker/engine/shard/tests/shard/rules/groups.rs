@@ -127,11 +127,12 @@ fn the_bodies_of_a_blocked_group_make_room_for_other_groups() {
     node.consume();
     (0..60).for_each(|_| _ = publish(&mut node, &[body]));
     assert_eq!(delivered(&publish(&mut node, &["b1"])), ["b1"]);
-    let before = node.log_reads;
-    for _ in 0..20 {
-        assert_eq!(delivered(&publish(&mut node, &["-1"])), ["-1"]);
-    }
-    assert_eq!(node.log_reads, before, "new messages are delivered from memory");
+    let mut reads_after = |count| {
+        (0..count).for_each(|_| assert_eq!(delivered(&publish(&mut node, &["-1"])), ["-1"]));
+        node.log_reads
+    };
+    // The first reads are those ahead of the blocked group.
+    assert_eq!(reads_after(100), reads_after(200), "new messages are delivered from memory");
     assert!((0..59).all(|offset| ack(&mut node, offset).len() == 1 && {
         node.say(Local::Written(ConsumerKey { process: ME, connection: 1, channel: 1, number: 1 }, 100));
         true

@@ -1,6 +1,7 @@
 //! The rules of a queue on a leader with one replica: when messages expire, move to an exchange,
 //! make room, come first, or are dropped.
 
+mod backlog;
 mod consumers;
 mod copies;
 mod groups;
@@ -44,6 +45,9 @@ struct Node {
     reads: Vec<ReadRequest>,
     /// The number of reads so far.
     log_reads: usize,
+    /// The bytes that they returned, and the buffers that held them.
+    read_bytes: usize,
+    buffers: Vec<Bytes>,
     turns: usize,
     published: u64,
     /// The exchange to which it publishes.
@@ -74,6 +78,10 @@ impl Node {
             ..crate::settings()
         };
         settings.replica.gather_delay = gather_delay;
+        Self::with_settings(rules, settings)
+    }
+
+    fn with_settings(rules: Rules, settings: Settings) -> Self {
         let mut node = Self {
             shard: Shard::new(ME, settings),
             rules,
@@ -84,6 +92,8 @@ impl Node {
             ticket: 0,
             reads: Vec::new(),
             log_reads: 0,
+            read_bytes: 0,
+            buffers: Vec::new(),
             turns: 0,
             published: 0,
             exchange: Bytes::new(),
@@ -186,7 +196,11 @@ impl Node {
                     bytes += entry.len();
                     fits
                 });
-                inputs.push(Input::Read { request, entries: entries.cloned().collect() });
+                let entries: Vec<Bytes> = entries.map(|entry| Bytes::copy_from_slice(entry)).collect();
+                self.read_bytes += entries.iter().map(Bytes::len).sum::<usize>();
+                self.buffers.retain(|buffer| !buffer.is_unique());
+                self.buffers.extend(entries.iter().cloned());
+                inputs.push(Input::Read { request, entries });
             }
             self.turn(inputs);
         }

@@ -1,0 +1,156 @@
+//! The cost of draining a backlog in any order, counted in bytes that are read and in buffers that stay allocated.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use warren_message::GroupKey;
+use warren_queue::MAX_DUE;
+
+use super::*;
+
+const MESSAGES: usize = 20_000;
+const PER_ENTRY: usize = 100;
+const BODY: usize = 200;
+const CACHE: usize = 256 << 10;
+
+/// A leader with a backlog that it has not cached.
+fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
+    let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, ..crate::settings() };
+    let (mut node, random) = (Node::with_settings(rules, settings), &mut StdRng::seed_from_u64(1));
+    for _ in 0..count.div_ceil(PER_ENTRY) {
+        let message = |_| {
+            node.published += 1;
+            let (properties, body) = (properties(random), Bytes::from_static(&[0; BODY]));
+            (node.published, Message { properties, body, ..Message::default() })
+        };
+        let messages = (0..PER_ENTRY).map(message).collect();
+        node.say(Local::Publish { session: Session::new(ME, 1, 1, 0), messages });
+    }
+    node.elect();
+    node.pass(3_000);
+    node.read_bytes = 0;
+    node
+}
+
+fn offsets(heard: &[ToChannel]) -> Vec<Offset> {
+    let offset = |event: &ToChannel| if let ToChannel::Deliver { offset, .. } = event { Some(*offset) } else { None };
+    heard.iter().filter_map(offset).collect()
+}
+
+impl Node {
+    /// Asserts that the shard, and the messages that it has just handed out, keep little more than its cache alive.
+    fn check_retained(&self) {
+        let retained: usize = self.buffers.iter().filter(|buffer| !buffer.is_unique()).map(Bytes::len).sum();
+        assert!(retained <= 2 * CACHE, "{retained} bytes of read buffers are still allocated");
+    }
+
+    /// How often the log was read since the backlog was complete.
+    fn passes(&self) -> f64 {
+        self.read_bytes as f64 / (MESSAGES * BODY) as f64
+    }
+
+    /// Consumes and acknowledges all messages.
+    fn drain(&mut self) {
+        let (key, mut count) = (self.key(), 0);
+        let spec = ConsumerSpec { prefetch: 50, ..ConsumerSpec::new(key) };
+        let mut heard = self.say(Local::Consume { spec, cancel_on_failover: false });
+        while count < MESSAGES {
+            let delivered = offsets(&heard);
+            assert!(!delivered.is_empty(), "deliveries have stopped after {count} messages");
+            self.check_retained();
+            count += delivered.len();
+            heard = self.say(Local::Written(key, delivered.len() as u32));
+            heard.extend(self.say(Local::Settle(delivered, SettleReason::Acked)));
+        }
+        self.pass(100);
+        assert_eq!(self.live(), 0);
+    }
+}
+
+#[test]
+fn consumers_read_the_log_a_bounded_number_of_times() {
+    fn group(random: &mut StdRng, groups: u32) -> Bytes {
+        let headers = FieldTable::from([("x-group-id", Value::text(random.random_range(0..groups).to_string()))]);
+        PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
+    }
+    type Properties = fn(&mut StdRng) -> Bytes;
+    let grouped = || Rules { groups: Some(GroupKey::Id), ..Rules::default() };
+    let cases: [(&str, Rules, Properties, f64); 7] = [
+        ("plain", Rules::default(), |_| plain(), 1.5),
+        ("quorum", Rules { two_priorities: true, ..Rules::default() }, |it| priority(it.random_range(0..10)), 4.0),
+        ("priorities", Rules { max_priority: 9, ..Rules::default() }, |it| priority(it.random_range(0..10)), 14.0),
+        ("few groups", grouped(), |it| group(it, 8), 4.0),
+        ("many groups", grouped(), |it| group(it, 1_000), 6.0),
+        ("one hot group", grouped(), |it| if it.random() { group(it, 1) } else { group(it, u32::MAX) }, 6.0),
+        ("unique groups", grouped(), |it| group(it, u32::MAX), 4.0),
+    ];
+    for (name, rules, properties, max_passes) in cases {
+        let mut node = backlog(rules, MESSAGES, properties);
+        node.drain();
+        println!("{name}: {:.1} passes", node.passes());
+        assert!(node.passes() <= max_passes, "{name}: {:.1} passes", node.passes());
+    }
+}
+
+#[test]
+fn messages_that_come_due_in_random_order_are_read_in_batches() {
+    let rules = Rules { kind: Kind::Delayed, ..Rules::default() };
+    let mut node = backlog(rules, MESSAGES, |random| delayed(random.random_range(4_000..14_000)));
+    let mut count = 0;
+    for _ in 0..250 {
+        node.pass(50);
+        node.check_retained();
+        count += std::mem::take(&mut node.moved).len();
+    }
+    println!("delays: {:.1} passes", node.passes());
+    assert_eq!(count, MESSAGES);
+    assert!(node.passes() <= 20.0, "{:.1} passes", node.passes());
+}
+
+#[test]
+fn messages_that_a_stuck_consumer_returns_are_read_in_batches() {
+    let mut node = backlog(Rules::default(), MESSAGES, |_| plain());
+    let key = node.key();
+    let spec = ConsumerSpec { prefetch: 10_000, ..ConsumerSpec::new(key) };
+    let mut held = offsets(&node.say(Local::Consume { spec, cancel_on_failover: false }));
+    let mut written = 0;
+    while written < held.len() {
+        let count = held.len() - std::mem::replace(&mut written, held.len());
+        held.extend(offsets(&node.say(Local::Written(key, count as u32))));
+    }
+    assert_eq!(held.len(), 10_000);
+    node.say(Local::Cancel(key));
+    node.say(Local::GiveBack(held));
+    node.drain();
+    assert!(node.passes() <= 2.5, "{:.1} passes", node.passes());
+}
+
+#[test]
+fn expiry_is_spread_over_turns_and_no_expired_message_is_delivered_meanwhile() {
+    let mut node = backlog(Rules::default(), 2 * MAX_DUE + 1, |_| expiring("5000"));
+    let (before, key) = (node.live(), node.key());
+    node.now = node.now.plus_micros(5_000_000);
+    node.turn([Input::Local(QUEUE, Local::Consume { spec: ConsumerSpec::new(key), cancel_on_failover: false })]);
+    let dropped: u64 = node.discarded().iter().map(|(_, count)| count).sum();
+    assert!(dropped > 0 && dropped < before, "{dropped} of {before} expired in one turn");
+    node.pass(200);
+    assert_eq!((node.live(), offsets(&node.heard)), (0, vec![]));
+}
+
+#[test]
+fn deduplication_keys_are_freed_without_further_publishes() {
+    let key = |random: &mut StdRng| {
+        let headers = FieldTable::from([("x-deduplication-header", Value::text(random.random::<u64>().to_string()))]);
+        PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
+    };
+    let keys = |node: &Node| node.shard.replica(QUEUE).unwrap().queue_state().keys().len();
+    let rules = |window, releases_keys| {
+        let deduplicate = Some(Deduplicate { window, values: u32::MAX });
+        Rules { deduplicate, releases_keys, format_3: true, format_4: true, ..Rules::default() }
+    };
+    assert_eq!(keys(&backlog(rules(u64::MAX, true), 2_000, key)), 0, "the leader's index has these keys");
+
+    let mut node = backlog(rules(5_000, false), 2_000, key);
+    assert_eq!(keys(&node), 2_000);
+    node.pass(4_000);
+    assert_eq!(keys(&node), 0);
+}

@@ -1,0 +1,275 @@
+//! An ordered set that takes little more memory than its elements. A `BTreeSet` takes up to twice as much, and a hash
+//! table stalls its thread while it grows.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The most elements in a chunk. Tests use small chunks, so that they split often.
+const CHUNK: usize = if cfg!(test) { 4 } else { 256 };
+/// The number of elements that one call of [`PackedSet::sweep`] examines.
+const SWEEP_STEP: usize = 4;
+
+/// An ordered set of small elements, stored in sorted chunks. Operations at either end take constant time.
+#[derive(Clone)]
+pub struct PackedSet<T> {
+    /// A chunk is empty only if it is the only one, so that a set that is often empty does not allocate each time.
+    chunks: VecDeque<VecDeque<T>>,
+    len: usize,
+}
+
+/// The place of an element, or the place after the last one. A change of the set invalidates it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Cursor {
+    chunk: usize,
+    index: usize,
+}
+
+impl<T> Default for PackedSet<T> {
+    fn default() -> Self {
+        Self { chunks: VecDeque::new(), len: 0 }
+    }
+}
+
+impl<T: Copy + Ord> PackedSet<T> {
+    /// The number of elements.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether it has no elements.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// The lowest element.
+    #[inline]
+    #[must_use]
+    pub fn first(&self) -> Option<T> {
+        self.chunks.front()?.front().copied()
+    }
+
+    /// The highest element.
+    #[inline]
+    #[must_use]
+    pub fn last(&self) -> Option<T> {
+        self.chunks.back()?.back().copied()
+    }
+
+    /// The lowest element that is not below `from`.
+    #[must_use]
+    pub fn first_from(&self, from: T) -> Option<T> {
+        self.get(self.search(|element| *element < from))
+    }
+
+    /// All elements, ascending.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = T> + '_ {
+        self.chunks.iter().flatten().copied()
+    }
+
+    /// The elements that are not below `from`, ascending.
+    pub fn iter_from(&self, from: T) -> impl Iterator<Item = T> + '_ {
+        self.iter_at(self.search(|element| *element < from))
+    }
+
+    /// Adds an element. Returns false if it was present.
+    pub fn insert(&mut self, element: T) -> bool {
+        let cursor = self.search(|other| *other < element);
+        let is_new = self.get(cursor) != Some(element);
+        if is_new {
+            self.insert_at(cursor, element);
+        }
+        is_new
+    }
+
+    /// Removes an element. Returns false if it was absent.
+    pub fn remove(&mut self, element: T) -> bool {
+        self.take_from(element, |found| *found == element).is_some()
+    }
+
+    /// Removes and returns the lowest element that is not below `from`, if it `matches`.
+    pub fn take_from(&mut self, from: T, matches: impl FnOnce(&T) -> bool) -> Option<T> {
+        let cursor = self.search(|other| *other < from);
+        self.get(cursor).filter(matches).inspect(|_| _ = self.remove_at(cursor))
+    }
+
+    /// Removes and returns the lowest element.
+    pub fn pop_first(&mut self) -> Option<T> {
+        self.first().inspect(|_| _ = self.remove_at(Cursor::default()))
+    }
+
+    /// Examines the next few elements after `position`, round and round, and removes those that `is_needed` rejects.
+    pub fn sweep(&mut self, position: &mut Option<T>, is_needed: impl Fn(T) -> bool) {
+        let mut cursor = self.search(|element| Some(*element) <= *position);
+        for _ in 0..SWEEP_STEP {
+            *position = self.get(cursor);
+            let Some(element) = *position else { return };
+            cursor = if is_needed(element) { self.after(cursor) } else { self.remove_at(cursor) };
+        }
+    }
+
+    /// The bytes that it has allocated. Visits every chunk.
+    #[must_use]
+    pub fn allocated(&self) -> usize {
+        let elements: usize = self.chunks.iter().map(VecDeque::capacity).sum();
+        self.chunks.capacity() * size_of::<VecDeque<T>>() + elements * size_of::<T>()
+    }
+
+    /// The place of the first element for which `is_before` is false.
+    #[inline]
+    pub(crate) fn search(&self, is_before: impl Fn(&T) -> bool) -> Cursor {
+        if !self.first().as_ref().is_some_and(&is_before) {
+            return Cursor::default();
+        }
+        if self.last().as_ref().is_some_and(&is_before) {
+            let chunk = self.chunks.len() - 1;
+            return Cursor { chunk, index: self.chunks[chunk].len() };
+        }
+        let chunk = self.chunks.partition_point(|chunk| chunk.back().is_some_and(&is_before));
+        Cursor { chunk, index: self.chunks[chunk].partition_point(is_before) }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, cursor: Cursor) -> Option<T> {
+        self.chunks.get(cursor.chunk)?.get(cursor.index).copied()
+    }
+
+    /// Replaces an element by one that has the same place in the order.
+    #[inline]
+    pub(crate) fn set(&mut self, cursor: Cursor, element: T) {
+        self.chunks[cursor.chunk][cursor.index] = element;
+    }
+
+    /// The place after an element.
+    #[inline]
+    pub(crate) fn after(&self, cursor: Cursor) -> Cursor {
+        self.normalize(Cursor { index: cursor.index + 1, ..cursor })
+    }
+
+    #[inline]
+    fn normalize(&self, cursor: Cursor) -> Cursor {
+        let is_between_chunks = cursor.chunk + 1 < self.chunks.len() && cursor.index == self.chunks[cursor.chunk].len();
+        if is_between_chunks { Cursor { chunk: cursor.chunk + 1, index: 0 } } else { cursor }
+    }
+
+    pub(crate) fn iter_at(&self, mut cursor: Cursor) -> impl Iterator<Item = T> + '_ {
+        std::iter::from_fn(move || self.get(cursor).inspect(|_| cursor = self.after(cursor)))
+    }
+
+    /// Inserts an element that belongs at this place.
+    pub(crate) fn insert_at(&mut self, Cursor { mut chunk, mut index }: Cursor, element: T) {
+        if self.chunks.is_empty() {
+            self.chunks.reserve_exact(1);
+            self.chunks.push_back(VecDeque::new());
+        }
+        if self.chunks[chunk].len() == CHUNK {
+            // Ascending inserts leave full chunks behind.
+            let at = if index == CHUNK { CHUNK } else { CHUNK / 2 };
+            let upper = self.chunks[chunk].split_off(at);
+            self.chunks[chunk].shrink_to_fit();
+            self.chunks.insert(chunk + 1, upper);
+            if index >= at {
+                (chunk, index) = (chunk + 1, index - at);
+            }
+        }
+        let elements = &mut self.chunks[chunk];
+        if elements.len() == elements.capacity() {
+            elements.reserve_exact(elements.len().clamp(2, 32).min(CHUNK - elements.len()));
+        }
+        elements.insert(index, element);
+        self.len += 1;
+    }
+
+    /// Removes an element, and returns the place of the next one.
+    pub(crate) fn remove_at(&mut self, cursor: Cursor) -> Cursor {
+        let elements = &mut self.chunks[cursor.chunk];
+        elements.remove(cursor.index);
+        self.len -= 1;
+        if elements.capacity() > elements.len() * 2 + 8 {
+            elements.shrink_to(elements.len() + 4);
+        }
+        if !elements.is_empty() || self.len == 0 {
+            return self.normalize(cursor);
+        }
+        self.chunks.remove(cursor.chunk);
+        if self.chunks.capacity() > self.chunks.len() * 4 {
+            self.chunks.shrink_to(self.chunks.len() * 2);
+        }
+        if cursor.chunk < self.chunks.len() { cursor } else { self.search(|_| true) }
+    }
+}
+
+impl<T: Copy + Ord> FromIterator<T> for PackedSet<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(elements: I) -> Self {
+        let mut set = Self::default();
+        elements.into_iter().for_each(|element| _ = set.insert(element));
+        set
+    }
+}
+
+impl<T: Copy + Ord> PartialEq for PackedSet<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.iter().eq(other.iter())
+    }
+}
+
+impl<T: Copy + Ord> Eq for PackedSet<T> {}
+
+impl<T: Copy + Ord + Hash> Hash for PackedSet<T> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.len.hash(state);
+        self.iter().for_each(|element| element.hash(state));
+    }
+}
+
+impl<T: Copy + Ord + fmt::Debug> fmt::Debug for PackedSet<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_set().entries(self.iter()).finish()
+    }
+}
+
+impl<T: Copy + Ord + Serialize> Serialize for PackedSet<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut sequence = serializer.serialize_seq(Some(self.len))?;
+        self.iter().try_for_each(|element| serde::ser::SerializeSeq::serialize_element(&mut sequence, &element))?;
+        serde::ser::SerializeSeq::end(sequence)
+    }
+}
+
+impl<'de, T: Copy + Ord + Deserialize<'de>> Deserialize<'de> for PackedSet<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::deserialize(deserializer).map(Self::from_iter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn behaves_like_a_b_tree(operations in proptest::collection::vec((0..6, 0u8..60), 0..300)) {
+            let (mut set, mut model) = (PackedSet::default(), BTreeSet::new());
+            for (kind, value) in operations {
+                match kind {
+                    0..=2 => prop_assert_eq!(set.insert(value), model.insert(value)),
+                    3 | 4 => prop_assert_eq!(set.remove(value), model.remove(&value)),
+                    _ => prop_assert_eq!(set.pop_first(), model.pop_first()),
+                }
+                prop_assert!(set.iter_from(value).eq(model.range(value..).copied()));
+                prop_assert_eq!((set.len(), set.last()), (model.len(), model.last().copied()));
+            }
+            prop_assert_eq!(&set, &model.into_iter().collect());
+            while set.pop_first().is_some() {}
+            prop_assert!(set.allocated() <= 4 * size_of::<VecDeque<u8>>() + 8);
+        }
+    }
+}
