@@ -2,10 +2,10 @@
 //! and the result is published. Does no I/O and reads no clock.
 //!
 //! A decision lies behind its message in the same queue, so the whole queue is read, whatever
-//! waits there. Messages for which there is no room are *passed over*: they stay unacknowledged,
-//! but only their numbers are kept. Once half of the room is free they are returned to the queue,
-//! and come again in order. Decisions that may have overtaken their message are remembered until it
-//! comes: after a failure, the messages that the last coordinator held take a while to come back.
+//! waits there. Messages for which there is no room are [`Parked`]. Decisions that may have overtaken their message
+//! are remembered until it comes: after a failure, the messages that the last coordinator held take a while to come back.
+
+mod parked;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,15 +14,14 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_policy::{End, Prepared};
-use warren_ranges::RangeSet;
+use warren_ranges::PackedSet;
 
+use self::parked::{Fingerprint, Fingerprinter, Parked};
 use super::message::{Decision, Message};
 
 /// For how long after a start a decision may overtake its message. The broker gives the messages
 /// of a dead node back much sooner.
 const UNSETTLED: Duration = Duration::from_secs(30);
-/// The least time between two returns of what was passed over.
-const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// How long a message waits after it was refused. The pause doubles with each further refusal.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause.
@@ -110,19 +109,17 @@ pub(crate) struct Undecided {
     bytes: usize,
     /// The tags of prepared messages by `message_id`.
     ids: FxHashMap<Bytes, u64>,
-    /// Decisions that came before their messages, by `message_id`, with their tags. At most as many
-    /// as messages; further ones are passed over.
-    early: FxHashMap<Bytes, (u64, Decision)>,
+    /// Decisions that came before their messages: the fingerprint of the `message_id`, the tag, and whether it commits.
+    early: PackedSet<(Fingerprint, u64, bool)>,
+    fingerprinter: Fingerprinter,
     due: BTreeSet<(Instant, u64)>,
     /// Tags of messages with which something is to be done now.
     ready: VecDeque<u64>,
     /// Tags to acknowledge, in this order: a message before its decision. Otherwise a failure
     /// between the two would make it undecided again.
     done: VecDeque<u64>,
-    passed_over: RangeSet,
-    /// Whether a message that is no decision is among those passed over.
-    is_full: bool,
-    /// Whether those passed over are being returned.
+    parked: Parked,
+    /// Whether parked messages are being returned, and when the last one was.
     returns: bool,
     returned: Instant,
     /// From this time on, a decision without a message is one for an unknown id.
@@ -139,12 +136,12 @@ impl Undecided {
             held: FxHashMap::default(),
             bytes: 0,
             ids: FxHashMap::default(),
-            early: FxHashMap::default(),
+            early: PackedSet::default(),
+            fingerprinter: Fingerprinter::default(),
             due: BTreeSet::new(),
             ready: VecDeque::new(),
             done: VecDeque::new(),
-            passed_over: RangeSet::new(),
-            is_full: false,
+            parked: Parked::default(),
             returns: false,
             returned: now,
             settled: now + UNSETTLED,
@@ -156,46 +153,57 @@ impl Undecided {
     /// is asked about, or given up, while its decision waits in the queue.
     pub(crate) fn read_up_to(&mut self, time: Instant) {
         self.seen = self.seen.max(time);
+        if self.seen >= self.returned + UNSETTLED {
+            self.parked.forget_returned();
+        }
     }
 
     /// Whether anything depends on how far the queue has been read.
     pub(crate) fn waits(&self, now: Instant) -> bool {
-        self.seen < self.settled || self.due.first().is_some_and(|(due, _)| *due <= now)
+        self.seen < self.settled || self.parked.expected.0 > 0 || self.due.first().is_some_and(|(due, _)| *due <= now)
     }
 
     /// Whether messages wait in the queue because there is no room for them.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.is_full
+    pub(crate) fn is_full(&self) -> bool {
+        !self.parked.is_empty()
     }
 
     /// A prepared message.
     pub(crate) fn prepared(&mut self, tag: u64, message: Message, now: Instant) {
+        let is_admitted = self.admits(&message);
         let first = self.ids.get(&message.id).and_then(|tag| self.held.get(tag));
         match first.map(|first| first.message.body == message.body) {
             Some(true) => self.done.push_back(tag),
-            Some(false) => self.strange(tag, message, AMBIGUOUS),
-            None if self.has_room() => {
+            Some(false) => self.set_aside(tag, message, AMBIGUOUS, is_admitted),
+            None if is_admitted => {
                 let message = message.detached();
                 let id = message.id.clone();
                 self.ids.insert(id.clone(), tag);
                 self.hold(tag, message, None);
                 self.wake(tag, now + self.interval());
-                if let Some((decision_tag, decision)) = self.early.remove(&id) {
+                if let Some((decision_tag, decision)) = self.take_early(&id) {
                     self.decided(decision_tag, &id, decision);
                 }
             }
-            None => self.pass_over(tag, true),
+            // The first copy stays in the queue.
+            None if self.parked.contains(self.fingerprinter.of_message(&message)) => self.done.push_back(tag),
+            None => self.park(tag, &message),
         }
     }
 
     /// A message that cannot be what the queue is for. It was confirmed to its publisher, so it is
     /// not dropped.
     pub(crate) fn strange(&mut self, tag: u64, message: Message, why: &'static str) {
-        if self.has_room() {
+        let is_admitted = self.admits(&message);
+        self.set_aside(tag, message, why, is_admitted);
+    }
+
+    fn set_aside(&mut self, tag: u64, message: Message, why: &'static str, is_admitted: bool) {
+        if is_admitted {
             self.hold(tag, message.detached(), Some(Outcome::Hold(why)));
             self.ready.push_back(tag);
         } else {
-            self.pass_over(tag, true);
+            self.park(tag, &message);
         }
     }
 
@@ -218,18 +226,22 @@ impl Undecided {
 
     /// Whether a decision without a message may still be one for a message that comes later.
     fn is_unsettled(&self) -> bool {
-        self.is_full || self.seen < self.settled
+        self.is_full() || self.seen < self.settled
     }
 
     fn keep_early(&mut self, tag: u64, id: &Bytes, decision: Decision) {
-        if self.early.contains_key(id) {
+        let id = self.fingerprinter.of(&[id]);
+        if self.early.first_from((id, 0, false)).is_some_and(|(found, ..)| found == id) {
             self.done.push_back(tag);
-        } else if self.early.len() < self.room.messages {
-            // Copied, because a slice would keep the whole read buffer alive.
-            self.early.insert(Bytes::copy_from_slice(id), (tag, decision));
         } else {
-            self.pass_over(tag, false);
+            self.early.insert((id, tag, matches!(decision, Decision::Commit)));
         }
+    }
+
+    fn take_early(&mut self, id: &Bytes) -> Option<(u64, Decision)> {
+        let id = (!self.early.is_empty()).then(|| self.fingerprinter.of(&[id]))?;
+        let (_, tag, commits) = self.early.take_from((id, 0, false), |(found, ..)| *found == id)?;
+        Some((tag, if commits { Decision::Commit } else { Decision::Rollback }))
     }
 
     /// The broker has answered a publish. `arrived`: a queue has the message.
@@ -262,7 +274,7 @@ impl Undecided {
     pub(crate) fn next(&mut self, now: Instant) -> Option<Step> {
         if !self.early.is_empty() && !self.is_unsettled() {
             // All messages have come back: these are for unknown ones.
-            self.done.extend(self.early.drain().map(|(_, (tag, _))| tag));
+            self.done.extend(std::mem::take(&mut self.early).iter().map(|(_, tag, _)| tag));
         }
         if let Some(tag) = self.give_back(now) {
             return Some(Step::Return(tag));
@@ -307,39 +319,32 @@ impl Undecided {
         }
     }
 
-    /// The next message to return, if it is time for that.
+    /// The next message to return. Returns begin when half of the room is free, and fill it.
     fn give_back(&mut self, now: Instant) -> Option<u64> {
-        if !self.returns {
-            let has_room = self.held.len() <= self.room.messages / 2 && self.bytes <= self.room.bytes / 2;
-            let is_time = now >= self.returned + RECONNECT_DELAY && !self.passed_over.is_empty();
-            self.returns = is_time && (has_room || !self.is_full);
-        }
-        if !self.returns {
-            return None;
-        }
-        let next = self.passed_over.pop_first();
-        if next.is_none() {
-            if std::mem::take(&mut self.is_full) {
-                // Decisions that are on their way now overtake the messages that were returned.
-                self.settled = now + UNSETTLED;
-            }
-            (self.returns, self.returned) = (false, now);
-        }
-        next
+        let (messages, bytes) = (self.held.len() + self.parked.expected.0, self.bytes + self.parked.expected.1);
+        self.returns |= messages <= self.room.messages / 2 && bytes <= self.room.bytes / 2;
+        self.returns &= messages < self.room.messages && bytes < self.room.bytes;
+        let tag = self.returns.then(|| self.parked.give_back())??;
+        // Decisions that are on their way now overtake the message.
+        (self.returned, self.settled) = (now, now + UNSETTLED);
+        Some(tag)
     }
 
-    fn has_room(&self) -> bool {
-        // Nothing overtakes a message that was passed over: it may have the same id.
-        !self.is_full && self.held.len() < self.room.messages && self.bytes < self.room.bytes
+    /// Whether there is room for a message that has just arrived.
+    fn admits(&mut self, message: &Message) -> bool {
+        // Nothing overtakes a parked message: it may have the same id.
+        match self.is_full() {
+            true => self.parked.arrives(self.fingerprinter.of_message(message)),
+            false => self.held.len() < self.room.messages && self.bytes < self.room.bytes,
+        }
     }
 
     fn interval(&self) -> Duration {
         Duration::from_millis(self.settings.interval)
     }
 
-    fn pass_over(&mut self, tag: u64, for_lack_of_room: bool) {
-        self.passed_over.insert_one(tag);
-        self.is_full |= for_lack_of_room;
+    fn park(&mut self, tag: u64, message: &Message) {
+        self.parked.park(tag, self.fingerprinter.of_message(message), message.size());
     }
 
     fn hold(&mut self, tag: u64, message: Message, outcome: Option<Outcome>) {

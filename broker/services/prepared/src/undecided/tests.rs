@@ -276,3 +276,13 @@ fn a_second_message_with_the_same_id_is_not_lost() {
     assert!(world.undecided.next(world.now).is_none());
     assert_eq!([(); 2].map(|()| world.undecided.acknowledge()), [Some(1), Some(4)], "the decision comes last");
 }
+
+#[test]
+fn a_backlog_beyond_the_room_is_delivered_at_most_twice() {
+    let mut world = World::new(Room { messages: 4, bytes: 1_000 });
+    (0..200).for_each(|of| world.send(Sent::Prepared(of)));
+    (0..200).for_each(|of| world.send(Sent::Decision(of, Decision::Commit)));
+    world.go_on(INTERVAL * 5);
+    assert_eq!((world.published.len(), world.unacked.len()), (200, 0));
+    assert!(world.last_tag <= 3 * 200, "{} deliveries", world.last_tag);
+}
