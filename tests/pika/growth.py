@@ -1,79 +1,30 @@
-"""What cases cost that grow: each at two sizes, on a cluster of its own, with the time
-it takes, the nodes' processor time, and the most memory that one of them has had.
+"""Compares the cost of each case at two sizes, on a new cluster of three nodes.
 
     growth.py                     all cases
-    growth.py held policies       these
-    growth.py --beside PROGRAM    another version of Warren in the same table
-    growth.py --limit 4           a node above so many GB ends the case
+    growth.py held priority       only these
+    growth.py --beside PROGRAM    add rows for another build of Warren
+    growth.py --limit 4           a case fails when a node exceeds so many GB
+    growth.py --messages N        run the backlogs at this size only
 
-A case's time should grow with its size, and that of others who use the cluster meanwhile
-(`others wait`) should not grow at all.
+A case's cost should grow no faster than its size, and `others wait` should not grow at all.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
-import os
-import pathlib
-import signal
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 
+import backlogs
 import cluster as processes
 import pika
-from cluster import BROKEN_OFF, Cluster, Node, eventually, in_sync
+from cluster import BROKEN_OFF, Cluster, eventually, in_sync
 from many_queues import LED_HERE, PERSISTENT, Work
-
-GB = 1 << 30
-TICK = os.sysconf("SC_CLK_TCK")
-
-
-class TooMuch(Exception):
-    """A node has taken more memory than it may."""
-
-
-class Watch:
-    """What the nodes of a cluster take, while a case runs."""
-
-    def __init__(self, cluster: Cluster, limit: int):
-        self.cluster, self.limit = cluster, limit
-        self.most = 0
-        self.ticks: dict[str, int] = {}
-        self.exceeded = threading.Event()
-        self.ended = threading.Event()
-        self.thread = threading.Thread(target=self.look, daemon=True)
-        self.thread.start()
-
-    def look(self) -> None:
-        """Ends the nodes when one of them takes too much: the machine has other work."""
-        while not self.ended.wait(0.2):
-            for node in self.cluster.nodes:
-                with contextlib.suppress(OSError, ValueError, IndexError):
-                    self.most = max(self.most, node.rss())
-            if self.most > self.limit:
-                self.exceeded.set()
-                for node in self.cluster.nodes:
-                    with contextlib.suppress(OSError, ValueError):
-                        os.kill(int((node.folder / "pid").read_text()), signal.SIGKILL)
-                return
-
-    def processor(self) -> float:
-        """Seconds of processor time of all nodes."""
-        for node in self.cluster.nodes:
-            with contextlib.suppress(OSError, ValueError):
-                pid = (node.folder / "pid").read_text().strip()
-                fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-                self.ticks[pid] = int(fields[11]) + int(fields[12])
-        # Those of processes that have ended since count on.
-        return sum(self.ticks.values()) / TICK
-
-    def end(self) -> None:
-        """Looks no more."""
-        self.ended.set()
-        self.thread.join()
+from meters import GB, Bystander, Watch
 
 
 class Measured:
@@ -91,40 +42,6 @@ class Measured:
         yield
         self.seconds = time.monotonic() - begun
         self.processor = self.watch.processor() - processor
-
-
-class Bystander:
-    """A client that publishes to a queue of its own, and times each confirm."""
-
-    def __init__(self, node: Node):
-        self.node, self.longest = node, 0.0
-        self.ended = threading.Event()
-        self.ready = threading.Event()
-        self.thread = threading.Thread(target=self.publish, daemon=True)
-        self.thread.start()
-        self.ready.wait()
-        self.longest = 0.0
-
-    def publish(self) -> None:
-        """One message after the other."""
-        with contextlib.suppress(*BROKEN_OFF):
-            connection = pika.BlockingConnection(self.node.parameters(heartbeat=0))
-            channel = connection.channel()
-            channel.queue_declare("bystander", durable=True, arguments={"x-max-length": 10})
-            channel.confirm_delivery()
-            while not self.ended.is_set():
-                begun = time.monotonic()
-                channel.basic_publish("", "bystander", b"x", PERSISTENT)
-                self.longest = max(self.longest, time.monotonic() - begun)
-                self.ready.set()
-            connection.close()
-        self.ready.set()
-
-    def end(self) -> float:
-        """The longest wait for a confirm."""
-        self.ended.set()
-        self.thread.join()
-        return self.longest
 
 
 def queues(cluster: Cluster, names: list[str]) -> None:
@@ -300,9 +217,8 @@ CASES: dict[str, tuple[Case, int]] = {
 }
 
 
-def measure(program: str, case: Case, size: int, limit: int) -> list[str]:
+def measure(case: Case, size: int, limit: int) -> list[str]:
     """The cells of a row."""
-    processes.WARREN = program
     with Cluster() as cluster:
         watch = Watch(cluster, limit)
         measured = Measured(watch)
@@ -312,7 +228,7 @@ def measure(program: str, case: Case, size: int, limit: int) -> list[str]:
         except (RuntimeError, TimeoutError, subprocess.CalledProcessError, *BROKEN_OFF) as error:
             failed = f"more than {limit / GB:.0f} GB" if watch.exceeded.is_set() else f"failed: {error}"[:60]
         finally:
-            watch.end()
+            watch.close()
     memory = f"{watch.most / GB:.2f} GB"
     if failed:
         return [failed, "-", "-", memory]
@@ -323,21 +239,29 @@ def measure(program: str, case: Case, size: int, limit: int) -> list[str]:
 def main() -> int:
     """Prints the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("cases", nargs="*", metavar="CASE", help=", ".join(CASES))
-    parser.add_argument("--beside", metavar="PROGRAM", help="another version")
-    parser.add_argument("--limit", type=float, default=4, metavar="GB", help="that one node may take")
+    known = [*CASES, *backlogs.FEATURES]
+    parser.add_argument("cases", nargs="*", metavar="CASE", help=", ".join(known))
+    parser.add_argument("--beside", metavar="PROGRAM", help="another build")
+    parser.add_argument("--limit", type=float, default=4, metavar="GB", help="the memory limit of one node")
+    parser.add_argument("--messages", type=int, metavar="N", help="the size of the backlogs")
     options = parser.parse_args()
-    if unknown := set(options.cases) - set(CASES):
+    if unknown := set(options.cases) - set(known):
         parser.error(f"there is no case {', '.join(unknown)}")
-    programs = [processes.WARREN, *([options.beside] if options.beside else [])]
-    print("| case | size | program | time | processor | others wait | memory |")
-    print("| --- | --: | --- | --: | --: | --: | --: |")
-    for name in options.cases or CASES:
-        case, small = CASES[name]
-        for size in (small, 10 * small):
-            for number, program in enumerate(programs):
-                cells = measure(program, case, size, int(options.limit * GB))
-                print("|", " | ".join([name, f"{size:,}", ("this", "beside")[number], *cells]), "|", flush=True)
+    programs = {"this": processes.WARREN} | ({"beside": options.beside} if options.beside else {})
+    limit, sizes = int(options.limit * GB), [options.messages] if options.messages else [100_000, 1_000_000]
+
+    def table(columns: list[str], cases: dict[str, list[int]], cells: Callable[[str, int], list[str]]) -> None:
+        names = [name for name in options.cases or cases if name in cases]
+        if names:
+            print("\n| case | size | program |", " | ".join(columns), "|\n| --- | --: | --- |" + " --: |" * len(columns))
+        for name in names:
+            for size, (label, program) in itertools.product(cases[name], programs.items()):
+                processes.WARREN = program
+                print("|", " | ".join([name, f"{size:,}", label, *cells(name, size)]), "|", flush=True)
+
+    table(["time", "CPU", "others wait", "memory"], {name: [size, 10 * size] for name, (_, size) in CASES.items()},
+          lambda name, size: measure(CASES[name][0], size, limit))
+    table(backlogs.COLUMNS, dict.fromkeys(backlogs.FEATURES, sizes), lambda name, size: backlogs.measure(name, size, limit))
     return 0
 
 
