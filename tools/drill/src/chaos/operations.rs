@@ -120,13 +120,15 @@ impl Run<'_> {
         let path = |section: &str, name: &str| format!("/api/{section}/%2F/{name}");
         let imported: Vec<String> = (0..IMPORTED).map(|nth| format!("imported-{executed}-{nth}")).collect();
         let objects: Value = imported.iter().map(|name| object(name)).collect();
-        let file = Value::from_iter(sections.map(|section| (section, objects.clone())));
+        let mut file = Value::from_iter(sections.map(|section| (section, objects.clone())));
+        file["vhosts"] = json!([{"name": imported[0]}]);
         let importing = AtomicUsize::new(importers);
         // Both return the paths of what was acknowledged.
         let import = |client: &Client| -> Vec<String> {
             let is_acknowledged = client.post::<IgnoredAny>("/api/definitions", &file).is_ok();
             importing.fetch_sub(1, Ordering::Relaxed);
-            imported.iter().filter(|_| is_acknowledged).flat_map(|name| sections.map(|it| path(it, name))).collect()
+            let paths = imported.iter().flat_map(|name| sections.map(|section| path(section, name)));
+            paths.chain([format!("/api/vhosts/{}", imported[0])]).filter(|_| is_acknowledged).collect()
         };
         let declare = |client: &Client, section: &str| -> Vec<String> {
             let numbers = (0..MAX_DECLARED).take_while(|nth| *nth == 0 || importing.load(Ordering::Relaxed) > 0);
