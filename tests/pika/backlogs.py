@@ -188,9 +188,8 @@ def loaded(node: Node, watch: Watch, cpu: list[float], waits: list[float]) -> It
         waits.append(bystander.end())
 
 
-def first_delivery(backlog: Backlog, node: Node, nth: int) -> float:
-    """The seconds until a delivery."""
-    begun = time.monotonic()
+def first_delivery(backlog: Backlog, node: Node, nth: int, begun: float) -> float:
+    """The seconds from `begun` until a delivery."""
 
     def delivers() -> bool:
         with contextlib.suppress(RuntimeError):
@@ -217,11 +216,12 @@ def run(backlog: Backlog, cluster: Cluster, size: int, watch: Watch) -> list[str
         each.kill()
     for each in cluster.nodes:
         cluster.run(each)
-    restart = first_delivery(backlog, node, 0)
+    restart = first_delivery(backlog, node, 0, time.monotonic())
     leader = cluster.named(eventually("in sync", in_sync(node, name, 3), 600)["leader"])
+    killed = time.monotonic()
     leader.kill()
     node = next(each for each in cluster.nodes if each is not leader)
-    failover = first_delivery(backlog, node, 1)
+    failover = first_delivery(backlog, node, 1, killed)
     cluster.run(leader)
     node = cluster.named(eventually("in sync", in_sync(node, name, 3), 600)["leader"])
     backlog.wait()

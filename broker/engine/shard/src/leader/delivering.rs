@@ -28,10 +28,10 @@ impl Leader {
                     let delivery = Delivery { consumer: key, offset, count, redelivered, reservation: None, message };
                     ToEntry::Got { delivery, ready: queue.counts().ready }
                 }
-                // There is a message, but it lies above the watermark or its body or its group is
+                // There is a message, but it lies above the watermark or its body or its metadata is
                 // still being read.
                 None if !delayed && queue.head().is_some() => return,
-                None if queue.has_groups() && self.intake.has_more() => return,
+                None if self.intake.is_reading() => return,
                 None => {
                     self.totals.got_nothing += 1;
                     ToEntry::Empty { key, ready: 0 }

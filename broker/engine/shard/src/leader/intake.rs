@@ -5,6 +5,10 @@
 //!
 //! A queue without such rules, whose messages have neither a time to live, a high priority, a delivery time nor a
 //! request for notifications, costs only a look at one flag for each entry.
+//!
+//! The memory alarm keeps publishers from creating more of this state than a node can hold, but a leader can inherit
+//! more. It then *pauses*: it serves the messages that it has examined, and the others stay in the log until memory is
+//! free or fewer than [`Settings::intake_window`] are left.
 
 use std::sync::Arc;
 
@@ -21,19 +25,34 @@ use warren_replication::record;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
+use crate::cluster_view::ClusterView;
 use crate::seek::{Seek, Wanted};
+use crate::settings::Settings;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
     rules: Arc<Rules>,
     /// Committed messages that have not been examined yet.
     todo: RangeSet,
-    /// Nothing is delivered before everything below this offset has been examined.
+    /// Nothing is delivered before everything below this offset has been examined, or the intake has paused.
     inherited: u64,
+    /// The offset after the highest message that was read from the log.
+    read_end: u64,
+    pace: Pace,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
     pub(super) keys: QueuedKeys,
+}
+
+/// How the inherited messages are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Pace {
+    /// There are few of them, or all have been read.
+    Unlimited,
+    MayPause,
+    Paused,
+    Resumed,
 }
 
 /// Whether these rules need the envelope of every message.
@@ -57,6 +76,8 @@ impl Intake {
             rules,
             todo: RangeSet::default(),
             inherited: 0,
+            read_end: 0,
+            pace: Pace::Unlimited,
             seek: Seek::default(),
             schedule: Schedule::default(),
             keys: QueuedKeys::default(),
@@ -90,17 +111,46 @@ impl Intake {
 
     /// After a takeover: returns the messages that are ready without being examined. The others are
     /// read from the log first.
-    pub(super) fn inherit(&mut self, queue_state: &QueueState) -> Vec<std::ops::Range<u64>> {
+    pub(super) fn inherit(&mut self, queue_state: &QueueState, settings: &Settings) -> Vec<std::ops::Range<u64>> {
         self.inherited = queue_state.next_offset().0;
         self.learn_later(queue_state);
+        if self.todo.len() > settings.intake_window {
+            // During a pause, the others would overtake them.
+            (self.todo, self.pace) = (queue_state.live().clone(), Pace::MayPause);
+        }
         let mut known = queue_state.live().clone();
         self.todo.iter().for_each(|range| known.remove(range));
         known.iter().collect()
     }
 
-    /// Whether an inherited message has not been examined yet.
+    /// Whether deliveries wait for an inherited message to be examined.
     pub(super) fn is_inheriting(&self) -> bool {
-        self.todo.first().is_some_and(|first| first < self.inherited)
+        !self.has_paused() && self.todo.first().is_some_and(|first| first < self.inherited)
+    }
+
+    const fn has_paused(&self) -> bool {
+        matches!(self.pace, Pace::Paused | Pace::Resumed)
+    }
+
+    /// Pauses or resumes, and tells the queue how many messages it lacks. `live` is the number of all messages.
+    pub(super) fn pace(&mut self, queue: &mut Queue<ConsumerKey>, live: u64, cluster: &ClusterView<'_>) {
+        let has_window = live.saturating_sub(self.todo.len()) >= cluster.settings.intake_window;
+        self.pace = match self.pace {
+            Pace::Unlimited => return,
+            _ if self.todo.is_empty() => Pace::Unlimited,
+            _ if cluster.is_memory_low && has_window => Pace::Paused,
+            Pace::MayPause => return,
+            Pace::Paused | Pace::Resumed => Pace::Resumed,
+        };
+        // After a change of the rules, `todo` also has messages that are in the queue.
+        let known = self.todo.iter().take_while(|range| range.start < self.read_end);
+        let known: u64 = known.map(|range| range.end.min(self.read_end) - range.start).sum();
+        queue.set_unread(self.todo.len() - known);
+    }
+
+    /// Whether more messages are about to be examined.
+    pub(super) fn is_reading(&self) -> bool {
+        self.has_more() && self.pace != Pace::Paused
     }
 
     /// Whether any message has not been examined yet.
@@ -158,7 +208,7 @@ impl Intake {
 
     /// The part of the log to read next, if any.
     pub(super) fn wanted(&mut self) -> Option<Wanted> {
-        if self.seek.is_reading() {
+        if self.seek.is_reading() || self.pace == Pace::Paused {
             return None;
         }
         let first = self.todo.first()?;
@@ -178,6 +228,7 @@ impl Intake {
                 // skipped.
                 if self.todo.remove_one(offset) {
                     self.examine(queue, bare, (time, offset, message));
+                    self.read_end = self.read_end.max(offset + 1);
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);

@@ -279,8 +279,16 @@ impl Leader {
             return self.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: purge.messages });
         }
         let purged = RangeSet::from_iter(queue.purge());
-        let messages = purged.len();
-        self.questions.purge(from, request, purged.clone());
+        self.purged_so_far += purged.len();
+        if self.intake.has_more() {
+            // The others may need notices, so they are purged once they have been examined.
+            if !purged.is_empty() {
+                self.drop_all(purged, Reason::Purged, log);
+            }
+            return self.questions.ask(from, Question::Purge(request), false);
+        }
+        let messages = std::mem::take(&mut self.purged_so_far);
+        self.questions.purge(from, request, messages, purged.clone());
         self.drop_all(purged, Reason::Purged, log);
         if messages > 0 && self.rules.format_3 {
             self.recent_purges.push(Purge { from, request, messages });

@@ -167,6 +167,8 @@ pub(crate) struct Leader {
     pub(crate) annotations: annotations::Annotations,
     /// As in the last note.
     recent_purges: Vec<Purge>,
+    /// The messages that an unanswered purge has removed so far.
+    purged_so_far: u64,
     resizing: Resizing,
     rotation: Rotation,
     retries: Retries,
@@ -244,6 +246,7 @@ impl Leader {
             drains: Drains::default(),
             annotations: annotations::Annotations::default(),
             recent_purges: Vec::new(),
+            purged_so_far: 0,
             resizing: Resizing::default(),
             rotation: Rotation::default(),
             retries: Retries::default(),
@@ -321,6 +324,7 @@ impl Leader {
             || !self.departed.is_empty()
             || !self.commands.is_empty()
             || self.questions.wants_ticks()
+            || self.intake.has_more()
             || self.left_unused
             || self.is_resizing()
             || self.is_closed()
@@ -429,6 +433,9 @@ impl Leader {
             self.senders.end_silent(log, cluster.settings);
         }
         self.supply.settle_bodiless(log);
+        if let Some(queue) = &mut self.queue {
+            self.intake.pace(queue, log.queue_state().live().len(), cluster);
+        }
         self.resume_publishes(log, cluster);
         self.work_off(log, cluster);
         let queue = self.queue.as_mut()?;

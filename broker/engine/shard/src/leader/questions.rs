@@ -183,9 +183,9 @@ impl Questions {
         self.purges.iter().any(|purge| purge.from == from && purge.request == request)
     }
 
-    /// Starts a purge, which is answered when all messages in `rest` are settled.
-    pub(super) fn purge(&mut self, from: Process, request: u64, rest: RangeSet) {
-        self.purges.push_back(Purge { from, request, messages: rest.len(), rest });
+    /// Starts a purge of so many messages, which is answered when those in `rest` are settled.
+    pub(super) fn purge(&mut self, from: Process, request: u64, messages: u64, rest: RangeSet) {
+        self.purges.push_back(Purge { from, request, messages, rest });
     }
 
     /// A message that nobody held is settled.

@@ -14,7 +14,7 @@ const CACHE: usize = 256 << 10;
 
 /// A leader with a backlog that it has not cached.
 fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
-    let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, ..crate::settings() };
+    let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, intake_window: 2_000, ..crate::settings() };
     let (mut node, random) = (Node::with_settings(rules, settings), &mut StdRng::seed_from_u64(1));
     for _ in 0..count.div_ceil(PER_ENTRY) {
         let message = |_| {
@@ -48,21 +48,27 @@ impl Node {
         self.read_bytes as f64 / (MESSAGES * BODY) as f64
     }
 
-    /// Consumes and acknowledges all messages.
-    fn drain(&mut self) {
-        let (key, mut count) = (self.key(), 0);
+    /// Consumes and acknowledges all messages, and returns them.
+    fn drain(&mut self) -> Vec<Offset> {
+        let (key, mut all) = (self.key(), Vec::new());
         let spec = ConsumerSpec { prefetch: 50, ..ConsumerSpec::new(key) };
         let mut heard = self.say(Local::Consume { spec, cancel_on_failover: false });
-        while count < MESSAGES {
+        while all.len() < MESSAGES {
+            if offsets(&heard).is_empty() {
+                // Acknowledgements are gathered for a moment before they commit.
+                self.pass(100);
+                heard = std::mem::take(&mut self.heard);
+            }
             let delivered = offsets(&heard);
-            assert!(!delivered.is_empty(), "deliveries have stopped after {count} messages");
+            assert!(!delivered.is_empty(), "deliveries have stopped after {} messages", all.len());
             self.check_retained();
-            count += delivered.len();
+            all.extend(&delivered);
             heard = self.say(Local::Written(key, delivered.len() as u32));
             heard.extend(self.say(Local::Settle(delivered, SettleReason::Acked)));
         }
         self.pass(100);
         assert_eq!(self.live(), 0);
+        all
     }
 }
 
@@ -153,4 +159,51 @@ fn deduplication_keys_are_freed_without_further_publishes() {
     assert_eq!(keys(&node), 2_000);
     node.pass(4_000);
     assert_eq!(keys(&node), 0);
+}
+
+/// A new leader of a backlog, on a node that is short of memory.
+fn short_of_memory(rules: Rules, properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
+    let mut node = backlog(rules, MESSAGES, properties);
+    node.turn([Input::MemoryLow(true)]);
+    node.elect();
+    node.pass(3_000);
+    let status = node.status();
+    assert!(status.ready == MESSAGES as u64 && status.state.1.contains("short of memory"), "{status:?}");
+    assert!(node.passes() < 0.3, "{:.1} passes", node.passes());
+    node
+}
+
+#[test]
+fn a_backlog_that_exceeds_the_memory_drains_in_parts() {
+    let mixed = |random: &mut StdRng| if random.random() { expiring("3600000") } else { plain() };
+    let delivered = short_of_memory(Rules::default(), mixed).drain();
+    assert!(delivered.into_iter().eq((0..MESSAGES as u64).map(Offset)));
+
+    let mut node =
+        short_of_memory(Rules { max_priority: 9, ..Rules::default() }, |it| priority(it.random_range(0..10)));
+    node.drain();
+    assert_eq!((node.status().ready, node.status().state.1), (0, String::new()));
+}
+
+#[test]
+fn the_rest_of_a_backlog_is_loaded_when_memory_is_free() {
+    let mut numbers = 0..;
+    let last_first = |_: &mut StdRng| priority(u8::from(numbers.next() == Some(MESSAGES - 1)));
+    let mut node = short_of_memory(Rules { max_priority: 1, ..Rules::default() }, last_first);
+    node.turn([Input::MemoryLow(false)]);
+    node.pass(100);
+    assert_eq!(node.get().unwrap().0, Offset(MESSAGES as u64 - 1));
+}
+
+#[test]
+fn a_purge_includes_the_messages_that_are_not_loaded() {
+    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
+    node.turn([Input::Local(QUEUE, Local::Purge { connection: 1, channel: 1, request: 1 })]);
+    node.pass(3_000);
+    assert_eq!(node.live(), 0);
+    assert!(
+        matches!(node.heard[..], [ToChannel::Purged { messages, .. }] if messages == MESSAGES as u64),
+        "{:?}",
+        node.heard
+    );
 }
