@@ -1,6 +1,7 @@
 """The rows of growth.py for backlogs. A queue with one feature is filled, restarted, failed over and drained."""
 
 import contextlib
+import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -229,7 +230,7 @@ def run(backlog: Backlog, cluster: Cluster, size: int, watch: Watch) -> list[str
         numbers = backlog.drain(node, size)
     if len(set(numbers)) != size:
         raise RuntimeError("messages are missing")
-    if backlog.order and any(backlog.order(a) > backlog.order(b) for a, b in zip(numbers, numbers[1:], strict=False)):
+    if backlog.order and any(backlog.order(a) > backlog.order(b) for a, b in itertools.pairwise(numbers)):
         raise RuntimeError("messages are out of order")
     seconds = [f"{value:.2f} s" for value in (*cpu, restart, failover, max(waits))]
     return [*seconds[:2], f"{watch.most >> 20} MiB", *seconds[2:]]
