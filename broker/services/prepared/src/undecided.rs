@@ -174,7 +174,12 @@ impl Undecided {
         let first = self.ids.get(&message.id).and_then(|tag| self.held.get(tag));
         match first.map(|first| first.message.body == message.body) {
             Some(true) => self.done.push_back(tag),
-            Some(false) => self.set_aside(tag, message, AMBIGUOUS, is_admitted),
+            Some(false) => self.set_aside_ambiguous(tag, message, is_admitted),
+            None if !self.parked.ambiguous.is_empty()
+                && self.parked.ambiguous.remove(self.fingerprinter.of_message(&message)) =>
+            {
+                self.set_aside_ambiguous(tag, message, is_admitted);
+            }
             None if is_admitted => {
                 let message = message.detached();
                 let id = message.id.clone();
@@ -187,8 +192,18 @@ impl Undecided {
             }
             // The first copy stays in the queue.
             None if self.parked.contains(self.fingerprinter.of_message(&message)) => self.done.push_back(tag),
+            None if self.parked.contains_id(self.fingerprinter.of_message(&message)) => {
+                self.set_aside_ambiguous(tag, message, false);
+            }
             None => self.park(tag, &message),
         }
+    }
+
+    fn set_aside_ambiguous(&mut self, tag: u64, message: Message, is_admitted: bool) {
+        if !is_admitted {
+            self.parked.ambiguous.insert(self.fingerprinter.of_message(&message));
+        }
+        self.set_aside(tag, message, AMBIGUOUS, is_admitted);
     }
 
     /// A message that cannot be what the queue is for. It was confirmed to its publisher, so it is
@@ -230,7 +245,7 @@ impl Undecided {
     }
 
     fn keep_early(&mut self, tag: u64, id: &Bytes, decision: Decision) {
-        let id = self.fingerprinter.of(&[id]);
+        let id = self.fingerprinter.of_id(id);
         if self.early.first_from((id, 0, false)).is_some_and(|(found, ..)| found == id) {
             self.done.push_back(tag);
         } else {
@@ -239,7 +254,7 @@ impl Undecided {
     }
 
     fn take_early(&mut self, id: &Bytes) -> Option<(u64, Decision)> {
-        let id = (!self.early.is_empty()).then(|| self.fingerprinter.of(&[id]))?;
+        let id = (!self.early.is_empty()).then(|| self.fingerprinter.of_id(id))?;
         let (_, tag, commits) = self.early.take_from((id, 0, false), |(found, ..)| *found == id)?;
         Some((tag, if commits { Decision::Commit } else { Decision::Rollback }))
     }

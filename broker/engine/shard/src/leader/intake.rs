@@ -8,7 +8,7 @@
 //!
 //! The memory alarm keeps publishers from creating more of this state than a node can hold, but a leader can inherit
 //! more. It then *pauses*: it serves the messages that it has examined, and the others stay in the log until memory is
-//! free or fewer than [`Settings::intake_window`] are left.
+//! free or fewer than [`Settings::intake_window`] are ready. Messages that clients hold are examined ahead of their turn.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::block::Row;
 use warren_message::{BareFormat, Envelope, GroupKey, Message, group_hash};
-use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
+use warren_queue::{Arrival, Counts, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::mutation::{self, Mutation};
@@ -39,6 +39,9 @@ pub(super) struct Intake {
     /// The offset after the highest message that was read from the log.
     read_end: u64,
     pace: Pace,
+    /// The messages in `todo` that clients claim, before and after they were examined ahead of their turn.
+    claimed: RangeSet,
+    early: RangeSet,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
@@ -78,6 +81,8 @@ impl Intake {
             inherited: 0,
             read_end: 0,
             pace: Pace::Unlimited,
+            claimed: RangeSet::default(),
+            early: RangeSet::default(),
             seek: Seek::default(),
             schedule: Schedule::default(),
             keys: QueuedKeys::default(),
@@ -125,7 +130,18 @@ impl Intake {
 
     /// Whether deliveries wait for an inherited message to be examined.
     pub(super) fn is_inheriting(&self) -> bool {
-        !self.has_paused() && self.todo.first().is_some_and(|first| first < self.inherited)
+        match self.has_paused() {
+            true => !self.claimed.is_empty(),
+            false => self.todo.first().is_some_and(|first| first < self.inherited),
+        }
+    }
+
+    /// A client claims these messages, which must be in the queue before the claim is handled.
+    pub(super) fn expect_claim(&mut self, offsets: impl Iterator<Item = u64>) {
+        if self.has_paused() {
+            let is_missing = |offset: &u64| self.todo.contains(*offset) && !self.early.contains(*offset);
+            offsets.filter(is_missing).for_each(|offset| _ = self.claimed.insert_one(offset));
+        }
     }
 
     const fn has_paused(&self) -> bool {
@@ -134,18 +150,22 @@ impl Intake {
 
     /// Pauses or resumes, and tells the queue how many messages it lacks. `live` is the number of all messages.
     pub(super) fn pace(&mut self, queue: &mut Queue<ConsumerKey>, live: u64, cluster: &ClusterView<'_>) {
-        let has_window = live.saturating_sub(self.todo.len()) >= cluster.settings.intake_window;
+        if self.pace == Pace::Unlimited {
+            return;
+        }
+        // After a change of the rules, ready messages may wait to be examined again.
+        let Counts { ready, unread, .. } = queue.counts();
+        let has_window = (ready - unread).min(live.saturating_sub(self.todo.len())) >= cluster.settings.intake_window;
         self.pace = match self.pace {
-            Pace::Unlimited => return,
             _ if self.todo.is_empty() => Pace::Unlimited,
             _ if cluster.is_memory_low && has_window => Pace::Paused,
-            Pace::MayPause => return,
+            Pace::Unlimited | Pace::MayPause => return,
             Pace::Paused | Pace::Resumed => Pace::Resumed,
         };
         // After a change of the rules, `todo` also has messages that are in the queue.
         let known = self.todo.iter().take_while(|range| range.start < self.read_end);
         let known: u64 = known.map(|range| range.end.min(self.read_end) - range.start).sum();
-        queue.set_unread(self.todo.len() - known);
+        queue.set_unread((self.todo.len() - known).saturating_sub(self.early.len()));
     }
 
     /// Whether more messages are about to be examined.
@@ -199,6 +219,8 @@ impl Intake {
     pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
         if !self.todo.is_empty() {
             self.todo.remove_one(offset);
+            self.claimed.remove_one(offset);
+            self.early.remove_one(offset);
         }
         self.schedule.settled(offset, live);
         if self.rules.releases_keys {
@@ -208,10 +230,10 @@ impl Intake {
 
     /// The part of the log to read next, if any.
     pub(super) fn wanted(&mut self) -> Option<Wanted> {
-        if self.seek.is_reading() || self.pace == Pace::Paused {
+        if self.seek.is_reading() {
             return None;
         }
-        let first = self.todo.first()?;
+        let first = self.claimed.first().or(self.todo.first().filter(|_| self.pace != Pace::Paused))?;
         Some(match self.seek.next() {
             Some(Wanted::Index(index, from)) if from <= first => Wanted::Index(index, first),
             _ => Wanted::Offset(first),
@@ -221,14 +243,19 @@ impl Intake {
     /// Handles the answer to a read.
     pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, bare: &BareFormat) {
         let Some(want) = self.seek.answered(request) else { return };
-        let mut last = None;
+        let (is_in_order, mut last) = (self.todo.first().is_some_and(|first| want <= first), None);
         for entry in entries {
             each(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
-                if self.todo.remove_one(offset) {
+                let is_claimed = self.claimed.remove_one(offset);
+                if is_in_order && self.todo.remove_one(offset) {
+                    self.early.remove_one(offset);
                     self.examine(queue, bare, (time, offset, message));
                     self.read_end = self.read_end.max(offset + 1);
+                } else if is_claimed {
+                    self.early.insert_one(offset);
+                    self.examine_alone(queue, bare, (time, offset, message));
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);
@@ -238,8 +265,14 @@ impl Intake {
         self.seek.fell_short(last, end);
     }
 
-    /// Adds a message to the queue, with everything that its envelope says about its stay there.
+    /// Adds the next message to the queue and to its group.
     fn examine(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
+        self.examine_alone(queue, bare, stored);
+        self.assign_group(queue, bare, (stored.0, stored.1, &stored.2.row()));
+    }
+
+    /// Adds a message to the queue, with everything that its envelope says about its stay there.
+    fn examine_alone(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
         let (rules, (time, offset, message)) = (&*self.rules, stored);
         let envelope = bare.envelope_of(message);
         self.keys.insert(rules, offset, &envelope.annotations);
@@ -252,7 +285,6 @@ impl Intake {
         if delivery_time.is_some() {
             queue.rest(offset, delivery_time);
         }
-        self.assign_group(queue, bare, (time, offset, &message.row()));
         // Publishers are not notified about a delay queue.
         if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
             queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));

@@ -16,12 +16,13 @@ pub(super) type Fingerprint = (u64, u64);
 pub(super) struct Fingerprinter(RandomState, RandomState);
 
 impl Fingerprinter {
-    pub(super) fn of(&self, parts: &[&[u8]]) -> Fingerprint {
-        (self.0.hash_one(parts), self.1.hash_one(parts))
+    pub(super) fn of_id(&self, id: &[u8]) -> Fingerprint {
+        (self.0.hash_one(id), self.1.hash_one(id))
     }
 
+    /// Messages with the same id share the first half.
     pub(super) fn of_message(&self, message: &Message) -> Fingerprint {
-        self.of(&[&message.id, &message.body])
+        (self.0.hash_one(&message.id), self.1.hash_one((&message.id, &message.body)))
     }
 }
 
@@ -30,6 +31,8 @@ pub(super) struct Parked {
     /// Tag, fingerprint and size in bytes, oldest first.
     waiting: VecDeque<(u64, Fingerprint, usize)>,
     fingerprints: PackedSet<Fingerprint>,
+    /// The messages that had the id of an earlier one. That one may be decided and gone when they return.
+    pub(super) ambiguous: PackedSet<Fingerprint>,
     /// The number and the total size of the returned messages with each fingerprint, until they arrive again.
     returned: FxHashMap<Fingerprint, (usize, usize)>,
     /// The sums of those.
@@ -44,6 +47,11 @@ impl Parked {
     /// Whether a message with this fingerprint is parked and has not been returned.
     pub(super) fn contains(&self, fingerprint: Fingerprint) -> bool {
         self.fingerprints.first_from(fingerprint) == Some(fingerprint)
+    }
+
+    /// Whether a message with the same id is parked and has not been returned.
+    pub(super) fn contains_id(&self, (id, _): Fingerprint) -> bool {
+        self.fingerprints.first_from((id, 0)).is_some_and(|(found, _)| found == id)
     }
 
     pub(super) fn park(&mut self, tag: u64, fingerprint: Fingerprint, size: usize) {

@@ -286,3 +286,16 @@ fn a_backlog_beyond_the_room_is_delivered_at_most_twice() {
     assert_eq!((world.published.len(), world.unacked.len()), (200, 0));
     assert!(world.last_tag <= 3 * 200, "{} deliveries", world.last_tag);
 }
+
+#[test]
+fn a_parked_message_with_the_id_of_an_earlier_one_is_held_when_it_returns() {
+    let mut world = World::new(Room { messages: 1, bytes: 1_000 });
+    let (undecided, now, other) = (&mut world.undecided, world.now, Message { body: "other".into(), ..id(1) });
+    undecided.prepared(1, id(1), now);
+    undecided.prepared(2, other.clone(), now);
+    undecided.decided(3, &id(1).id, Decision::Rollback);
+    assert!(matches!((0..2).find_map(|_| undecided.next(now)), Some(Step::Return(2))));
+    undecided.prepared(4, other, now);
+    let Some(Step::Publish(ticket, _)) = undecided.next(now) else { unreachable!() };
+    assert_eq!(ticket, Ticket { tag: 4, purpose: Purpose::Hold(AMBIGUOUS) });
+}

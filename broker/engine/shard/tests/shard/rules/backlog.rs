@@ -207,3 +207,44 @@ fn a_purge_includes_the_messages_that_are_not_loaded() {
         node.heard
     );
 }
+
+#[test]
+fn held_messages_do_not_keep_the_others_from_loading() {
+    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
+    let key = node.key();
+    let heard = node.say(Local::Consume { spec: ConsumerSpec::new(key), cancel_on_failover: false });
+    let (mut held, mut last) = (0, offsets(&heard).len());
+    while last > 0 {
+        held += last;
+        last = offsets(&node.say(Local::Written(key, last as u32))).len();
+    }
+    assert_eq!(held, MESSAGES);
+}
+
+#[test]
+fn a_consumer_keeps_the_messages_that_a_new_leader_would_load_last() {
+    let mut numbers = 0..;
+    let last_first = |_: &mut StdRng| priority(u8::from(numbers.next() >= Some(MESSAGES - 10)));
+    let mut node = backlog(Rules { max_priority: 1, ..Rules::default() }, MESSAGES, last_first);
+    let spec = ConsumerSpec { prefetch: 10, ..ConsumerSpec::new(node.key()) };
+    let held = offsets(&node.say(Local::Consume { spec, cancel_on_failover: false }));
+    node.turn([Input::MemoryLow(true)]);
+    node.elect();
+    node.pass(3_000);
+    assert_eq!(offsets(&node.heard), []);
+    let status = node.status();
+    assert!(status.state.1.contains("short of memory"), "{status:?}");
+    assert_eq!((status.ready, status.unacked), (MESSAGES as u64 - 10, 10));
+    node.say(Local::Settle(held, SettleReason::Acked));
+    node.pass(100);
+    assert_eq!(node.live(), MESSAGES as u64 - 10);
+}
+
+#[test]
+fn a_length_limit_counts_the_messages_that_are_not_loaded() {
+    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
+    node.rules.max_length = Some(15_000);
+    node.catalog();
+    node.pass(1_000);
+    assert_eq!((node.live(), node.get().unwrap().0), (15_000, Offset(5_000)));
+}
