@@ -230,6 +230,14 @@ impl Core {
         if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }
+        // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader
+        // still has its vote, which would then be missing for a majority.
+        if self.catalog.state().balancing().is_dismissed(node) {
+            let _one_at_a_time = self.belonging.lock().await;
+            if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
+                raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
+            }
+        }
         let live = self.liveness.live_list();
         // The catalog refuses if the node has the last copy of a queue. Then it stays in Raft too.
         let outcomes = self.write(vec![Command::Forget { node, live, force }]).await?.outcomes;

@@ -203,7 +203,7 @@ impl Cluster {
     pub fn request(&self, node: Node, method: &str, path: &str, body: &str) -> Result<String, String> {
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_global(Some(Duration::from_secs(10)))
+            .timeout_global(Some(PATIENCE / 2))
             .build()
             .new_agent();
         let authorization = format!("Basic {}", STANDARD.encode("guest:guest"));
