@@ -71,6 +71,19 @@ pub(super) enum Fault {
 }
 
 impl History {
+    /// Whether its faults name only nodes that exist. Shrinking can remove nodes.
+    pub(super) fn is_valid(&self) -> bool {
+        self.faults.iter().all(|(_, fault)| match *fault {
+            Fault::Crash(node)
+            | Fault::Stop(node)
+            | Fault::Restart(node)
+            | Fault::CutFromCatalog(node)
+            | Fault::StallDisk(node) => (node as u64) < self.nodes,
+            Fault::Block(a, b) | Fault::Disconnect(a, b) | Fault::Reconnect(a, b) => (a.max(b) as u64) < self.nodes,
+            _ => true,
+        })
+    }
+
     pub(super) fn changes_durability(&self) -> bool {
         self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Durability(_)))
     }

@@ -95,7 +95,8 @@ fn simulate(family: Family, seeds: u64) -> (u64, Tally) {
         let history = generate(seed, family);
         let mut world = World::new(&history, false);
         if let Err(violation) = world.run() {
-            let fails = |smaller: &History| run(smaller).is_err_and(|other| other.kind == violation.kind);
+            let fails =
+                |smaller: &History| smaller.is_valid() && run(smaller).is_err_and(|other| other.kind == violation.kind);
             let shrunk = warren_history::to_text(&warren_history::shrink(history, |it| Some(it).filter(fails)));
             panic!("{family:?}, seed {seed} (replay with WARREN_SEED={seed}): {violation}\n{shrunk}");
         }

@@ -171,6 +171,8 @@ pub(super) struct World {
     unclean: BTreeMap<Epoch, Allowed>,
     /// The node whose disk has lost synced entries and not received them again.
     shortened: Option<usize>,
+    /// The end of its log before that.
+    shortened_from: Index,
     /// The latest reports to each node, if the history repeats them.
     reports: Vec<VecDeque<(Process, MirrorMessage)>>,
     /// A violation that is reported only if the run has no other. Many broken rules cause it first, which would hide their
@@ -218,6 +220,7 @@ impl World {
             faults: true,
             reports: vec![VecDeque::new(); if history.repeats_reports { history.nodes as usize } else { 0 }],
             shortened: None,
+            shortened_from: Index(0),
             deferred: None,
             tally: Tally::default(),
             trace,
@@ -301,6 +304,7 @@ impl World {
                 // A driver reports the events of a link in order, so an outdated one is dropped.
                 let stale = match &event {
                     Event::LinkDown(node) => self.nodes[node.0 as usize].replica.is_some(),
+                    Event::LinkUp(process) => self.nodes[process.node.0 as usize].process.member() != process.member(),
                     _ => false,
                 };
                 if stale { Ok(()) } else { self.step(at, event) }

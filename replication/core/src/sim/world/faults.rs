@@ -8,7 +8,7 @@ use super::super::publisher::Publisher;
 use super::{Fault, Kind, Moment, NodeId, Plan, QUEUE, Replica, Verdict, What, World};
 use crate::message::MirrorMessage;
 use crate::step::Event;
-use crate::types::{Incarnation, Member};
+use crate::types::{Incarnation, Index, Member};
 
 impl World {
     pub(super) fn fault(&mut self, fault: Fault) -> Verdict {
@@ -60,9 +60,7 @@ impl World {
     }
 
     pub(super) fn crash(&mut self, node: usize) {
-        if self.nodes[node].replica.take().is_none() {
-            return;
-        }
+        let Some(last) = self.nodes[node].replica.take().map(|replica| replica.last().index) else { return };
         self.tally.crashes += 1;
         self.nodes[node].disk.crash(&mut self.rng);
         self.nodes[node].syncing = false;
@@ -82,14 +80,13 @@ impl World {
             && self.nodes[node].disk.flip(&mut self.rng)
         {
             self.tally.flipped += 1;
+            self.cancel_proposals(node);
             self.log(|| format!("a bit flips on the disk of {node}"));
         }
         if self.history.plan == Plan::LostTail {
-            self.shorten(node);
+            self.shorten(node, last);
         } else if whole && !self.history.changes_durability() && self.rng.permille(100) {
-            // A proposal of this process that is still in flight could make it the only member.
-            let process = self.nodes[node].process;
-            self.agenda.retain(|_, what| !matches!(what, What::ProposeIsr { by, .. } if *by == process));
+            self.cancel_proposals(node);
             self.nodes[node].disk = Disk::default();
             self.nodes[node].applied = self.catalog.history.len();
             self.nodes[node].process.incarnation = Incarnation(1_000 + self.now);
@@ -100,13 +97,21 @@ impl World {
         }
     }
 
+    /// A proposal that is still in flight could make a node with a faulty disk the only member.
+    fn cancel_proposals(&mut self, node: usize) {
+        let process = self.nodes[node].process;
+        self.agenda.retain(|_, what| !matches!(what, What::ProposeIsr { by, .. } if *by == process));
+    }
+
     /// Removes synced entries from a node's disk without a trace, as a damaged write-ahead log or a bug does.
-    fn shorten(&mut self, node: usize) {
-        let is_refilled = |other: &usize| self.oracle.is_on(&self.nodes[*other].disk);
+    fn shorten(&mut self, node: usize, last: Index) {
+        // A leader can still commit lost entries, on the strength of earlier reports.
+        let is_decided = self.oracle.head() >= self.shortened_from;
+        let is_refilled = |other: &usize| is_decided && self.oracle.is_on(&self.nodes[*other].disk);
         if self.shortened.filter(|other| !is_refilled(other)).is_some() || self.rng.permille(400) {
             return;
         }
-        self.shortened = Some(node);
+        (self.shortened, self.shortened_from) = (Some(node), last);
         self.nodes[node].disk.shorten(self.rng.pick(&[1, 2, 5, u64::MAX]).copied().unwrap_or(1));
         self.log(|| format!("the disk of {node} loses entries"));
     }
