@@ -59,6 +59,7 @@ rules! {
         TrustCommit "§5.2" "a mirror applies a commit index beyond its matched index",
         TruncateToCommit "§5.2" "a mirror truncates to its commit index on first contact",
         TrustShortLeader "§5.2" "a mirror truncates entries although the leader may have lost them",
+        KeepEmptiedMember "§5.3" "the leader does not tell a member that its log ends before the base",
         InstallInSync "§5.3" "an ISR member replaces its data with a checkpoint",
         InstallTwice "§5.3" "a delayed install discards entries that were reported since",
         InstallWithoutSessions "§5.3" "rebuild a mirror without the session table",

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkpoint;
 use crate::message::{Anew, MirrorMessage};
+use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
 use crate::types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
@@ -363,14 +364,13 @@ impl Progress {
     /// log of such a member ends before the base only if its disk has lost entries. An append names the base, so that it
     /// leaves the set.
     fn install(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let Some(assignment) = state.assignment.as_ref() else { return };
-        let mut counted = assignment.isr.iter().chain(&assignment.eligible).chain(&assignment.trailing);
+        if state.assignment.is_none() {
+            return;
+        }
         let base = state.log.base().index;
-        if counted.any(|member| member.node == self.node) {
+        if self.is_node_counted(state) {
             if self.next <= base && now.micros_since(self.asked) >= state.settings.resend {
-                let next = std::mem::replace(&mut self.next, base.next());
-                self.send(state, now, Vec::new(), out);
-                self.next = next;
+                self.name_base(state, now, out);
             }
             return;
         }
@@ -388,6 +388,21 @@ impl Progress {
         out.push(Action::Send { to: self.node, message });
     }
 
+    /// Whether the node is in a set that counts, with any disk.
+    fn is_node_counted(&self, state: &ReplicaState) -> bool {
+        state.assignment.as_ref().is_some_and(|assignment| {
+            let mut counted = assignment.isr.iter().chain(&assignment.eligible).chain(&assignment.trailing);
+            counted.any(|member| member.node == self.node)
+        })
+    }
+
+    /// Sends an empty append that follows the log's base.
+    fn name_base(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+        let next = std::mem::replace(&mut self.next, state.log.base().index.next());
+        self.send(state, now, Vec::new(), out);
+        self.next = next;
+    }
+
     /// The index up to which the log may be released, as far as this mirror is concerned.
     pub(crate) fn hold(&self, state: &ReplicaState, now: Moment) -> Index {
         if !self.linked || now >= self.kept_until || self.waits(state) {
@@ -401,7 +416,10 @@ impl Progress {
 
     /// Sends something that the mirror has to answer.
     fn ask(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+        let lacks_base = self.next <= state.log.base().index && !mutation::on(Mutation::KeepEmptiedMember);
         match self.phase {
+            // An append before the base would match, and the member would never learn what it has lost.
+            Phase::Streaming if lacks_base && self.is_node_counted(state) => self.name_base(state, now, out),
             // The mirror answers whether it has everything sent so far or where its log diverges.
             Phase::Streaming => self.send(state, now, Vec::new(), out),
             Phase::Comparing { common } => {

@@ -41,6 +41,7 @@ mutations! {
     TrustCommit => UncommittedApplied,
     TruncateToCommit => LeaderLacksCommit,
     TrustShortLeader => ConflictingCommit,
+    KeepEmptiedMember => NoRecovery,
     InstallInSync => MemberWiped,
     InstallTwice => MemberWiped,
     InstallWithoutSessions => WrongState,
@@ -71,7 +72,7 @@ fn prove(rule: Mutation, expected: &[Kind]) {
     let family = match rule {
         Mutation::IgnoreLag | Mutation::NoGap => Family::Async,
         Mutation::KeepUnsynced | Mutation::CountReceived => Family::Memory,
-        Mutation::TrustShortLeader => Family::LostTail,
+        Mutation::TrustShortLeader | Mutation::KeepEmptiedMember => Family::LostTail,
         _ => Family::Sync,
     };
     let proof = Proof {
