@@ -11,16 +11,22 @@ use super::{QueueClient, Replies};
 use crate::step::ToChannel;
 
 impl QueueClient {
-    pub(super) fn written(&mut self, key: ConsumerKey, messages: u32) {
-        let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
+    /// Tells the leader that so many deliveries to a consumer are no longer under way.
+    pub(super) fn free_window(&mut self, number: u64, messages: u32) {
+        let Some(consumer) = self.consumers.get_mut(&number) else { return };
         let before = u64::from(messages).min(consumer.unwritten_before);
         consumer.unwritten_before -= before;
         let now = (u64::from(messages) - before).min(consumer.unwritten);
         consumer.unwritten -= now;
         if consumer.written == 0 && now > 0 {
-            self.wrote.push(key.number);
+            self.wrote.push(number);
         }
         consumer.written += now as u32;
+    }
+
+    pub(super) fn written(&mut self, key: ConsumerKey, messages: u32) {
+        self.free_window(key.number, messages);
+        let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         let count = (messages as usize).min(consumer.unsettled.len());
         let settled: Vec<Offset> = consumer.unsettled.drain(..count).map(Offset).collect();
         if consumer.cancelled && consumer.unsettled.is_empty() {

@@ -404,9 +404,10 @@ impl QueueClient {
             ToChannel::Deliver { consumer, offset, .. } => {
                 self.refund(*consumer);
                 if let Some(consumer) = self.consumers.get_mut(consumer) {
-                    consumer.unwritten = consumer.unwritten.saturating_sub(1);
                     consumer.unsettled.retain(|unsettled| *unsettled != offset.0);
                 }
+                // No socket will take it, so its place in the leader's window would stay occupied forever.
+                self.free_window(*consumer, 1);
                 self.give_back(vec![*offset], false);
                 true
             }

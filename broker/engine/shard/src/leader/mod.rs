@@ -546,6 +546,7 @@ impl Leader {
                     let is_held = holds(queue, delivery);
                     if !is_held {
                         queue.refund(&delivery.consumer);
+                        queue.written(&delivery.consumer, 1);
                     }
                     is_held
                 }),

@@ -86,6 +86,26 @@ fn an_answer_is_unsaid_when_the_lease_was_lost_on_its_way_out() {
 }
 
 #[test]
+fn withdrawn_deliveries_free_their_place_in_the_window() {
+    let mut node = Node::new();
+    // One such message fills the window.
+    node.publish(&[vec![0; 1 << 20].leak()]);
+    node.publish(&[vec![0; 1 << 20].leak()]);
+    let first = node.get(1);
+    node.say([Local::Settle(vec![first], SettleReason::Acked)]);
+    node.sync();
+    let (mut effects, clock) = (Effects::default(), node.clock());
+    let consume = Local::Consume { spec: ConsumerSpec::new(key(2)), cancel_on_failover: false };
+    node.shard.turn(clock, [Input::Local(QUEUE, consume)], &mut effects);
+    let is_delivery = |reply: &ToChannel| matches!(reply, ToChannel::Deliver { .. });
+    assert!(effects.replies.iter().any(|(_, _, reply)| is_delivery(reply)));
+    node.shard.lease_lost(node.now, &mut effects);
+    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    heard.extend(node.sync());
+    assert!(heard.iter().any(is_delivery));
+}
+
+#[test]
 fn a_late_message_of_the_mover_does_not_bring_a_deleted_queue_back() {
     let mut node = Node::new();
     node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)])]);
