@@ -187,6 +187,13 @@ pub(crate) const fn voters_wanted(members: usize) -> usize {
 async fn keep_voters(core: &Core) -> Result<(), Denied> {
     let Some(raft) = core.raft() else { return Ok(()) };
     let Ok(_one_at_a_time) = core.belonging.try_lock() else { return Ok(()) };
+    // A change of the voters has two steps. If its leader failed between them, every decision still needs a majority of
+    // the former voters too.
+    if raft.server_metrics().borrow().membership_config.membership().get_joint_config().len() > 1 {
+        raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;
+        tracing::info!("completed an interrupted change of the catalog's voters");
+        return Ok(());
+    }
     let (members, voters, last, replication) = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow();
