@@ -409,7 +409,7 @@ footprint: build ## Measure memory, failover and restart with many idle queues a
 	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" tests/pika/footprint.py --queues $(QUEUES)
 
 .PHONY: growth
-growth: build ## Compare workload costs at 1x and 10x size (CASES="held idle", BESIDE=another binary)
+growth: build ## Compare workload costs at 1x and 10x size (CASES="held priority", BESIDE=another binary)
 	@deploy/prerequisites.sh python
 	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" tests/pika/growth.py $(CASES) $(if $(BESIDE),--beside "$(BESIDE)")
 
