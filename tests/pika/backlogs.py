@@ -230,8 +230,9 @@ def run(backlog: Backlog, cluster: Cluster, size: int, watch: Watch) -> list[str
         numbers = backlog.drain(node, size)
     if len(set(numbers)) != size:
         raise RuntimeError("messages are missing")
-    if backlog.order and any(backlog.order(a) > backlog.order(b) for a, b in itertools.pairwise(numbers)):
-        raise RuntimeError("messages are out of order")
+    keys = map(backlog.order, numbers) if backlog.order else []
+    if late := [nth for nth, (a, b) in enumerate(itertools.pairwise(keys), 1) if a > b]:
+        raise RuntimeError(f"{len(late)} deliveries were overtaken, first at positions {late[:3]}")
     seconds = [f"{value:.2f} s" for value in (*cpu, restart, failover, max(waits))]
     return [*seconds[:2], f"{watch.most >> 20} MiB", *seconds[2:]]
 
