@@ -408,7 +408,8 @@ impl QueueClient {
                 }
                 // No socket will take it, so its place in the leader's window would stay occupied forever.
                 self.free_window(*consumer, 1);
-                self.give_back(vec![*offset], false);
+                // A return would count as a delivery, and later messages could overtake it until it commits.
+                self.release(vec![*offset]);
                 true
             }
             ToChannel::Got { found: Some((offset, ..)), .. } => {

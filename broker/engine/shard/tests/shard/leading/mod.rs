@@ -106,6 +106,28 @@ fn withdrawn_deliveries_free_their_place_in_the_window() {
 }
 
 #[test]
+fn a_withdrawn_delivery_is_neither_overtaken_nor_counted() {
+    let mut node = Node::new();
+    node.publish(&[b"a", b"b"]);
+    node.get(1);
+    let (mut effects, clock) = (Effects::default(), node.clock());
+    node.shard.turn(
+        clock,
+        [Input::Local(QUEUE, Local::Consume { spec: ConsumerSpec::new(key(2)), cancel_on_failover: false })],
+        &mut effects,
+    );
+    node.shard.lease_lost(node.now, &mut effects);
+    node.publish(&[b"c"]);
+    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    heard.extend(node.sync());
+    let delivery = |reply: &ToChannel| match reply {
+        ToChannel::Deliver { offset, redelivered, .. } => Some((offset.0, *redelivered)),
+        _ => None,
+    };
+    assert_eq!(heard.iter().filter_map(delivery).collect::<Vec<_>>(), [(1, false), (2, false)]);
+}
+
+#[test]
 fn a_late_message_of_the_mover_does_not_bring_a_deleted_queue_back() {
     let mut node = Node::new();
     node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)])]);
