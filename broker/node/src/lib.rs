@@ -143,7 +143,8 @@ impl NodeError {
     pub fn is_restartable(&self) -> bool {
         matches!(self, Self::Membership(MembershipError::BegunAnew))
             || is_shortage(self)
-            || matches!(self, Self::Catalog(_) | Self::Membership(MembershipError::Catalog(_))) && is_table_damage(self)
+            // A start replaces a damaged table, unless the damage keeps the store from opening.
+            || is_table_damage(self) && !matches!(self, Self::Store(StoreError::Unusable { .. }))
     }
 }
 

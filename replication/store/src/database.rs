@@ -14,7 +14,7 @@ use rocksdb::{
 };
 use warren_replication::types::{Boot, Incarnation, NodeId};
 
-use crate::error::StoreError;
+use crate::error::{StoreError, is_table_damage};
 use crate::identity::{self, ClusterId, FORMAT_4, Identity};
 use crate::logs::{Logs, load_extents};
 use crate::segments::{self, Reclaimer, Segments};
@@ -107,10 +107,16 @@ pub struct Database {
 /// something that the node has vouched for is opened all the same; [`Database::check_age`] reports that.
 pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, StoreError> {
     let data = data.as_ref();
-    try_open(data, options).map_err(|error| error.with_advice(data))
+    let rebuilds = rebuild::is_due(data);
+    match try_open(data, options, rebuilds) {
+        // A compaction may have failed on deleted rows, and stopped the writes of this attempt.
+        Err(error) if is_table_damage(&error) && !rebuilds => try_open(data, options, true),
+        opened => opened,
+    }
+    .map_err(|error| error.with_advice(data))
 }
 
-fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError> {
+fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Database>, StoreError> {
     let path = data.join("db");
     let space = reserve::make_room(data);
     if let Some(space) = space.filter(|space| space.free < ROOM) {
@@ -121,10 +127,14 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
     manifest::verify(&path)?;
 
     let cache = Cache::new_lru_cache(options.cache_bytes);
-    let log = log_family(options, &cache);
+    let family = |name: &str| if name == LOG { log_family(options, &cache) } else { small_family(&cache) };
     let open = |tuning: &rocksdb::Options| {
         let families = ["default", LOG, META, RAFT_LOG, RAFT_STATE].map(|name| {
-            ColumnFamilyDescriptor::new(name, if name == LOG { log.clone() } else { small_family(&cache) })
+            let mut family = family(name);
+            if rebuilds && rebuild::FAMILIES.contains(&name) {
+                family.set_disable_auto_compactions(true);
+            }
+            ColumnFamilyDescriptor::new(name, family)
         });
         DB::open_cf_descriptors(tuning, &path, families).map_err(|error| explain_lock(error, &path))
     };
@@ -145,7 +155,10 @@ fn try_open(data: &Path, options: &Options) -> Result<Arc<Database>, StoreError>
     let clean = identity::clean(&db)?;
     // The batches in the frames refer to the column family that a rebuild replaces.
     segments::replay(&directory, &db)?;
-    rebuild::run_if_due(&mut db, data, &log)?;
+    if rebuilds {
+        rebuild::request(data)?;
+        rebuild::run(&mut db, data, family)?;
+    }
     let db = Arc::new(db);
     let watchdog = Watchdog::start(Arc::clone(&db))?;
     let segments = Segments::open(&directory, options.segment_bytes, &db, is_disk_low)?;

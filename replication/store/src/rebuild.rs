@@ -1,10 +1,11 @@
-//! Replaces the tables of the `log` column family after a compaction has failed on a damaged one. RocksDB accepts no
-//! write after that, and has no way to drop a block. So the node restarts, and copies all readable entries to new
-//! tables before it does anything else. An unreadable entry becomes an empty one, which the replica repairs (§5.4).
+//! Replaces tables after a compaction has failed on a damaged one. RocksDB accepts no write after that, and has no way
+//! to drop a block. So the node restarts, and copies all readable entries to new tables before it does anything else.
+//! An unreadable entry of a queue becomes an empty one, which the replica repairs (§5.4). The catalog's rows must all be
+//! readable, so only damage to its deleted rows is removed.
 //!
 //! | In the data directory | Meaning |
 //! | --- | --- |
-//! | `rebuild` | A rebuild is due. The directory holds the new tables while they are written |
+//! | `rebuild` | A rebuild is due. It holds the new tables while they are written, in one directory per column family |
 //! | `rebuilt` | The new tables are complete and on disk, and the old ones may be gone |
 
 use std::collections::BTreeSet;
@@ -12,9 +13,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use rocksdb::{DB, Options, SstFileWriter};
+use rocksdb::{DB, IteratorMode, Options, SstFileWriter};
 
-use crate::database::{LOG, META, TABLE_BYTES, column};
+use crate::database::{LOG, META, RAFT_LOG, RAFT_STATE, TABLE_BYTES, column};
 use crate::error::{StoreError, is_table_damage};
 use crate::files::{list, sync_directory};
 use crate::keys::{Stored, entry_key, location_key};
@@ -23,6 +24,13 @@ use crate::view::View;
 
 const DUE: &str = "rebuild";
 const COMPLETE: &str = "rebuilt";
+/// The column families with range deletions. Reads skip the blocks that those cover, so only a compaction finds damage there.
+pub(crate) const FAMILIES: [&str; 3] = [LOG, RAFT_LOG, RAFT_STATE];
+
+/// Whether a rebuild was requested or interrupted.
+pub(crate) fn is_due(data: &Path) -> bool {
+    data.join(DUE).is_dir() || data.join(COMPLETE).is_dir()
+}
 
 /// Has the next start rebuild the tables.
 pub(crate) fn request(data: &Path) -> Result<(), StoreError> {
@@ -34,7 +42,7 @@ pub(crate) fn request(data: &Path) -> Result<(), StoreError> {
 /// Opens the database with `open`, even if an interrupted rebuild has left it without a table.
 ///
 /// If RocksDB cannot sync the manifest while it ingests the new tables, it deletes its copies of them, although the
-/// manifest may refer to them. The originals are still in `rebuilt`, so the column family can be dropped.
+/// manifest may refer to them. The originals are still in `rebuilt`, so the column families can be dropped.
 pub(crate) fn open_database(
     data: &Path,
     options: &Options,
@@ -46,7 +54,9 @@ pub(crate) fn open_database(
             // This also ignores errors in the write-ahead log, which the start that began the rebuild has flushed.
             let mut lenient = options.clone();
             lenient.set_paranoid_checks(false);
-            open(&lenient)?.drop_cf(LOG)?;
+            let mut db = open(&lenient)?;
+            FAMILIES.into_iter().try_for_each(|family| db.drop_cf(family))?;
+            drop(db);
             // A missing table of another column family is reported now.
             open(options)
         }
@@ -54,42 +64,60 @@ pub(crate) fn open_database(
     }
 }
 
-/// Rebuilds the tables if that was requested, or finishes an interrupted rebuild. Nothing else may use the database.
-pub(crate) fn run_if_due(db: &mut DB, data: &Path, options: &Options) -> Result<(), StoreError> {
+/// Rebuilds the tables after a [`request`], or finishes an interrupted rebuild. Nothing else may use the database.
+pub(crate) fn run(db: &mut DB, data: &Path, options: impl Fn(&str) -> Options) -> Result<(), StoreError> {
     let (due, complete) = (data.join(DUE), data.join(COMPLETE));
-    if due.is_dir() && !complete.is_dir() {
+    if !complete.is_dir() {
         // Replayed frames must not depend on the write-ahead log; see `open_database`.
         db.flush_cf(column(db, META)?)?;
         tracing::warn!("a table of the database is damaged; copying the readable entries to new tables");
         clear(&due)?;
-        copy(db, data, options).or_else(|error| clear(&due).and(Err(error)))?;
+        let copied = FAMILIES.into_iter().try_for_each(|family| copy(db, data, family, &options(family)));
+        copied.or_else(|error| clear(&due).and(Err(error)))?;
         sync_directory(&due)?;
         fs::rename(&due, &complete).map_err(StoreError::file(&due))?;
         sync_directory(data)?;
     }
-    if complete.is_dir() {
-        db.drop_cf(LOG)?;
-        db.create_cf(LOG, options)?;
-        let tables = list(&complete)?;
+    for family in FAMILIES {
+        let directory = complete.join(family);
+        // The copy is the evidence that the family may be dropped.
+        fs::metadata(&directory).map_err(StoreError::file(&directory))?;
+        let tables = list(&directory)?;
+        db.drop_cf(family)?;
+        db.create_cf(family, &options(family))?;
         if !tables.is_empty() {
-            db.ingest_external_file_cf(column(db, LOG)?, tables)?;
+            db.ingest_external_file_cf(column(db, family)?, tables)?;
         }
-        // A partly deleted directory must not pass for a complete one.
-        fs::rename(&complete, &due).map_err(StoreError::file(&complete))?;
-        sync_directory(data)?;
-        fs::remove_dir_all(&due).map_err(StoreError::file(&due))?;
     }
-    Ok(())
+    // A partly deleted directory must not pass for a complete one.
+    fs::rename(&complete, &due).map_err(StoreError::file(&complete))?;
+    sync_directory(data)?;
+    fs::remove_dir_all(&due).map_err(StoreError::file(&due))
 }
 
 fn clear(directory: &Path) -> Result<(), StoreError> {
-    list(directory)?.iter().try_for_each(|file| fs::remove_file(file).map_err(StoreError::file(file)))
+    list(directory)?.iter().try_for_each(|family| fs::remove_dir_all(family).map_err(StoreError::file(family)))
 }
 
-fn copy(db: &DB, data: &Path, options: &Options) -> Result<(), StoreError> {
+/// Writes the live rows of a column family to new tables, which are on disk when this returns.
+fn copy(db: &DB, data: &Path, family: &'static str, options: &Options) -> Result<(), StoreError> {
+    let mut tables = Tables { directory: data.join(DUE).join(family), options, open: None, count: 0 };
+    fs::create_dir(&tables.directory).map_err(StoreError::file(&tables.directory))?;
+    if family == LOG {
+        copy_logs(db, data, &mut tables)?;
+    } else {
+        for row in db.iterator_cf(column(db, family)?, IteratorMode::Start) {
+            let (key, value) = row?;
+            tables.put(&key, &value)?;
+        }
+    }
+    tables.finish()?;
+    sync_directory(&tables.directory)
+}
+
+fn copy_logs(db: &DB, data: &Path, tables: &mut Tables<'_>) -> Result<(), StoreError> {
     let mut extents: Vec<_> = load_extents(db)?.into_iter().collect();
     extents.sort_unstable_by_key(|(queue, _)| *queue);
-    let mut tables = Tables { directory: data.join(DUE), options, open: None, count: 0 };
     let (view, mut damaged) = (View::new(db), BTreeSet::new());
     for (queue, extent) in extents {
         view.walk(queue, extent.first..extent.next, |index, stored| {
@@ -104,7 +132,6 @@ fn copy(db: &DB, data: &Path, options: &Options) -> Result<(), StoreError> {
             .map(|()| true)
         })?;
     }
-    tables.finish()?;
     damaged.iter().try_for_each(|table| keep(data, table))
 }
 

@@ -7,9 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedMutRandom, IndexedRandom};
+use rand::{Rng, SeedableRng};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, IteratorMode};
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
-use warren_store::{Database, LogStore, is_table_damage};
+use warren_store::{Database, LogStore, Options, is_table_damage};
 
 use crate::mounts::{mount, unshared};
 use crate::segments::{OTHER, append, copy, files, large};
@@ -309,14 +313,64 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     assert_eq!(damaged(&start(folder.path()), Q, small), []);
 }
 
+/// Otherwise the node would fail after its replicas were verified, when another node may have lost its disk.
+#[test]
+fn damage_that_a_start_tolerates_never_fails_a_later_start() {
+    const FAMILIES: [&str; 4] = ["log", "meta", "raft-log", "raft-state"];
+    let original = tempfile::tempdir().unwrap();
+    let store = start(original.path());
+    fill_table(&store, Q);
+    let db = store.rocksdb();
+    for family in ["raft-log", "raft-state"].map(|name| db.cf_handle(name).unwrap()) {
+        let random = &mut SmallRng::seed_from_u64(1);
+        let mut value = || (0..1_000).map(|_| random.random()).collect::<Vec<u8>>();
+        (0..200u64).for_each(|index| db.put_cf(family, index.to_be_bytes(), value()).unwrap());
+        db.flush_cf(family).unwrap();
+        db.delete_range_cf(family, 0u64.to_be_bytes(), 150u64.to_be_bytes()).unwrap();
+    }
+    drop(store);
+    let catalog = |store: &Database| {
+        let rows = |name| store.rocksdb().iterator_cf(store.rocksdb().cf_handle(name).unwrap(), IteratorMode::Start);
+        rows("raft-log").chain(rows("raft-state")).collect::<Result<Vec<_>, _>>().unwrap()
+    };
+    let rows = catalog(&start(original.path()));
+
+    let mut rebuilt = 0;
+    for seed in 0..24 {
+        let (folder, random) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(seed));
+        copy(original.path(), folder.path(), "db");
+        let mut tables = files(&folder.path().join("db"));
+        tables.retain(|file| file.extension() == Some("sst".as_ref()));
+        let table = tables.choose_weighted(random, |table| table.metadata().unwrap().len().min(200_000)).unwrap();
+        edit(table, |bytes| *bytes.choose_mut(random).unwrap() ^= 1);
+        let Ok(store) = warren_store::open(folder.path(), &Options::new("a")) else { continue };
+        let compacts = |store: &Database| {
+            let (db, mut options) = (store.rocksdb(), CompactOptions::default());
+            options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+            for family in FAMILIES {
+                db.compact_range_cf_opt(db.cf_handle(family).unwrap(), None::<&[u8]>, None::<&[u8]>, &options);
+            }
+            store.commit(&[checkpoint("c", 0)])
+        };
+        rebuilt += usize::from(compacts(&store).is_err());
+        drop(store);
+        let store = start(folder.path());
+        assert!(catalog(&store) == rows && damaged(&store, Q, small).len() < 40, "seed {seed}");
+        compacts(&store).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
+    assert!(rebuilt > 10, "{rebuilt}");
+}
+
 /// RocksDB deletes the tables that it has ingested if it cannot sync the manifest that refers to them.
 #[test]
 fn a_rebuild_is_completed_although_an_ingested_table_is_missing() {
     let (folder, table) = with_table();
-    fs::create_dir(folder.path().join("rebuilt")).unwrap();
+    for family in ["log", "raft-log", "raft-state"] {
+        fs::create_dir_all(folder.path().join("rebuilt").join(family)).unwrap();
+    }
     let options = rocksdb::Options::default();
     let mut rebuilt = rocksdb::SstFileWriter::create(&options);
-    rebuilt.open(folder.path().join("rebuilt/000001.sst")).unwrap();
+    rebuilt.open(folder.path().join("rebuilt/log/000001.sst")).unwrap();
     for index in 1..=1_000 {
         rebuilt.put((u128::from(Q.0) << 64 | u128::from(index)).to_be_bytes(), small(index)).unwrap();
     }
