@@ -135,7 +135,7 @@ async fn enter(core: &Arc<Core>) -> Result<(), MembershipError> {
             if core.waiting.is_due() {
                 let who =
                     seen.values().find(|seen| seen.record.cluster().is_some()).map_or("", |seen| &seen.record.name);
-                let why = if why.is_empty() { "its leader is not responding".to_owned() } else { why };
+                let why = if why.is_empty() { "it has no catalog leader".to_owned() } else { why };
                 core.waiting.say(format!("joining the cluster of {who}: {why}"));
             }
         }

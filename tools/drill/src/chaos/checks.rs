@@ -72,12 +72,9 @@ impl Site {
         let exited = self.exited();
         for node in exited.clone() {
             // A node refuses to start from a corrupt database, and the remedy is a new disk.
-            let is_corrupt = self.damaged.as_ref() == Some(&node) || self.has_corrupt_database(&node);
-            if is_corrupt && !self.is_leaving(&node) {
+            if self.damaged.as_ref() == Some(&node) && !self.is_leaving(&node) {
                 self.local.inject(&Fault::Wipe(node.clone()))?;
-                self.flipped.remove(&node);
-                self.damaged.take_if(|damaged| *damaged == node);
-                self.faulty_disks.insert(node.clone());
+                self.damaged = None;
             }
             if self.faulty_disks.contains(&node) {
                 self.local.inject(&Fault::Start(node))?;

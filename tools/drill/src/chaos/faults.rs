@@ -100,7 +100,6 @@ impl Run<'_> {
         crashed.iter().try_for_each(|node| site.kill(node))?;
         site.local.inject(&damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed)))?;
         site.expect_disk_errors(&node);
-        site.flipped.extend((damage == Some(Damage::FlipBit)).then(|| node.clone()));
         (site.damaged, site.was_damaged) = (Some(node), true);
         site.heal()?;
         Ok(true)

@@ -84,6 +84,7 @@ impl Chaos {
             schedule: None,
         };
         let Some(failure) = &outcome.failure else { return Ok(outcome) };
+        run.sites.iter().flat_map(site::Site::log_tails).for_each(|tail| (self.say)(&tail));
         (self.say)(&format!("failed: {failure}"));
         run.sites.iter_mut().for_each(|site| site.local.keep());
         let (path, mut executed) = (run.sites[0].directory().join("schedule.toml"), schedule.clone());

@@ -19,6 +19,8 @@ use crate::{Cluster, DrillError, Fault, FaultError, Local};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file in the cluster's directory that receives the commands and their output.
 const COMMAND_LOG: &str = "commands.log";
+/// The number of lines of each node's log that a failed run prints.
+const LOG_TAIL: usize = 4;
 
 pub(super) struct Site {
     pub(super) local: Local,
@@ -31,8 +33,6 @@ pub(super) struct Site {
     pub(super) had_faulty_disk: bool,
     /// The node whose files were damaged since the last check.
     pub(super) damaged: Option<String>,
-    /// The nodes whose current disks have had a bit flipped.
-    pub(super) flipped: BTreeSet<String>,
     /// Incidents are expected from the first damage on, because damage can go unnoticed for long.
     pub(super) was_damaged: bool,
     pub(super) drained: BTreeSet<String>,
@@ -49,6 +49,13 @@ pub(super) fn supports(program: &Path, subcommand: &[&str]) -> bool {
     Command::new(program).arg("help").args(subcommand).output().is_ok_and(|output| output.status.success())
 }
 
+fn last_lines(node: &Node, count: usize) -> String {
+    let log = std::fs::read(node.log_file()).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(count)..].join("\n")
+}
+
 impl Site {
     pub(super) fn new(local: Local) -> Self {
         Self {
@@ -59,7 +66,6 @@ impl Site {
             faulty_disks: BTreeSet::new(),
             had_faulty_disk: false,
             damaged: None,
-            flipped: BTreeSet::new(),
             was_damaged: false,
             drained: BTreeSet::new(),
             is_shrinking: false,
@@ -192,19 +198,17 @@ impl Site {
     }
 
     pub(super) fn check_exits(&self) -> Result<(), DrillError> {
-        let may_exit =
-            |node: &str| self.faulty_disks.contains(node) || self.is_leaving(node) || self.has_corrupt_database(node);
-        match self.exited().iter().find(|node| !may_exit(node)) {
-            Some(node) => Err(DrillError::Violation(format!("{node} exited"))),
+        let exited = self.exited();
+        let may_exit = |node: &str| self.faulty_disks.contains(node) || self.is_leaving(node);
+        match self.nodes().iter().find(|node| exited.contains(&node.name) && !may_exit(&node.name)) {
+            Some(node) => Err(DrillError::Violation(format!("{} exited: {}", node.name, last_lines(node, 1)))),
             None => Ok(()),
         }
     }
 
-    /// Whether a node has exited because of a bit that was flipped earlier. RocksDB may not read it for a long time.
-    pub(super) fn has_corrupt_database(&self, name: &str) -> bool {
-        let node = self.nodes().iter().find(|node| node.name == name && self.flipped.contains(name));
-        let log = node.and_then(|node| std::fs::read(node.log_file()).ok()).unwrap_or_default();
-        String::from_utf8_lossy(&log).lines().last().is_some_and(|line| line.contains("RocksDB: Corruption"))
+    /// The end of each node's log. A CI system keeps a run's output, but not its directory.
+    pub(super) fn log_tails(&self) -> impl Iterator<Item = String> {
+        self.nodes().iter().map(|node| format!("the log of {} ends with:\n{}", node.name, last_lines(node, LOG_TAIL)))
     }
 
     /// A `warren` command against a node, with that node's build.
