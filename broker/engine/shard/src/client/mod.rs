@@ -413,11 +413,12 @@ impl QueueClient {
                 true
             }
             ToChannel::Got { found: Some((offset, ..)), .. } => {
-                if let Some(key) = self.held.get(offset.0).map(|held| held.key) {
+                let key = self.held.get(offset.0).map(|held| held.key);
+                self.release(vec![*offset]);
+                if let Some(key) = key {
                     self.wait_for(key);
                     self.say(ToLeader::Get { key });
                 }
-                self.give_back(vec![*offset], false);
                 true
             }
             ToChannel::Got { get, found: None, .. } => {

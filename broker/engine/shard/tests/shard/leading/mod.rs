@@ -128,6 +128,19 @@ fn a_withdrawn_delivery_is_neither_overtaken_nor_counted() {
 }
 
 #[test]
+fn a_withdrawn_get_is_neither_overtaken_nor_counted() {
+    let mut node = Node::new();
+    node.publish(&[b"a", b"b", b"c"]);
+    node.get(1);
+    let (mut effects, clock) = (Effects::default(), node.clock());
+    node.shard.turn(clock, [Input::Local(QUEUE, Local::Get(key(2)))], &mut effects);
+    node.shard.lease_lost(node.now, &mut effects);
+    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    heard.extend(node.sync());
+    assert!(matches!(heard[..], [ToChannel::Got { found: Some((Offset(1), false, ..)), .. }]), "{heard:?}");
+}
+
+#[test]
 fn a_late_message_of_the_mover_does_not_bring_a_deleted_queue_back() {
     let mut node = Node::new();
     node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)])]);
