@@ -85,6 +85,11 @@ impl Parked {
 
     /// Stops waiting for the returned messages. They may have expired.
     pub(super) fn forget_returned(&mut self) {
-        (self.returned, self.expected) = Default::default();
+        for (fingerprint, _) in std::mem::take(&mut self.returned) {
+            if !self.contains(fingerprint) {
+                self.ambiguous.remove(fingerprint);
+            }
+        }
+        self.expected = (0, 0);
     }
 }
