@@ -241,10 +241,13 @@ fn a_consumer_keeps_the_messages_that_a_new_leader_would_load_last() {
 }
 
 #[test]
-fn a_length_limit_counts_the_messages_that_are_not_loaded() {
-    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
-    node.rules.max_length = Some(15_000);
+fn a_length_limit_drops_nothing_for_messages_that_are_not_loaded() {
+    let mut numbers = 0..;
+    let most_expire = |_: &mut StdRng| expiring(if numbers.next() < Some(5_000) { "3600000" } else { "10000" });
+    let mut node = short_of_memory(Rules::default(), most_expire);
+    node.pass(10_000);
+    node.rules.max_length = Some(MESSAGES as u64 - 1_000);
     node.catalog();
     node.pass(1_000);
-    assert_eq!((node.live(), node.get().unwrap().0), (15_000, Offset(5_000)));
+    assert_eq!(node.get().unwrap().0, Offset(0));
 }
