@@ -194,6 +194,10 @@ impl Node {
         self.dir = copy;
     }
 
+    pub(crate) fn database(&self) -> &Arc<Database> {
+        self.database.as_ref().unwrap()
+    }
+
     /// Makes a killed node forget what the others have vouched for, as if it had had no time to store it.
     pub(crate) async fn forget_watermarks(&mut self) {
         let database = self.database.as_ref().unwrap();

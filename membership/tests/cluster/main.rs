@@ -3,6 +3,7 @@
 
 mod bench;
 mod cluster;
+mod voters;
 
 use std::time::{Duration, Instant};
 
