@@ -10,6 +10,8 @@ use crate::envelope::{EncodedEnvelope, Envelope, Format};
 
 /// The exchange of a placeholder. It is not UTF-8, so no exchange has this name.
 const PLACEHOLDER: &[u8] = &[0xfe];
+/// A body of this many bytes fills enough of its read buffer that a copy would free little memory.
+const LARGE_BODY: usize = 64 << 10;
 
 /// A published message, or a batch of messages that is stored as its publisher sent it. The fields are
 /// slices of the buffer that it was read into, or of its log entry.
@@ -51,6 +53,18 @@ impl Message {
     #[must_use]
     pub fn is_placeholder(&self) -> bool {
         self.exchange == PLACEHOLDER
+    }
+
+    /// A copy in one allocation, which does not keep a read buffer alive. A large body remains shared.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let Row { exchange, routing_key, envelope, properties, body } = self.row();
+        let is_large = body.len() >= LARGE_BODY;
+        let parts: [&[u8]; 5] = [exchange, routing_key, envelope, properties, if is_large { &[] } else { body }];
+        let mut copy = Bytes::from(parts.concat());
+        let [exchange, routing_key, envelope, properties, body] = parts.map(|part| copy.split_to(part.len()));
+        let body = if is_large { self.body.clone() } else { body };
+        Self { exchange, routing_key, envelope: EncodedEnvelope::from_bytes(envelope), properties, body }
     }
 
     /// Borrows its parts.
@@ -105,4 +119,27 @@ impl Message {
 #[inline]
 pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && (one.is_empty() || one.as_ptr() == other.as_ptr() || one == other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_detached_message_shares_only_a_large_body() {
+        let buffer: Bytes = (0..=u8::MAX).cycle().take(2 * LARGE_BODY).collect();
+        for length in [0, 100, LARGE_BODY] {
+            let message = Message {
+                exchange: buffer.slice(0..1),
+                routing_key: buffer.slice(1..3),
+                envelope: EncodedEnvelope::from_bytes(buffer.slice(3..9)),
+                properties: buffer.slice(9..20),
+                body: buffer.slice(20..20 + length),
+            };
+            let detached = message.detached();
+            assert_eq!(detached, message);
+            drop(message);
+            assert_eq!(buffer.is_unique(), length < LARGE_BODY);
+        }
+    }
 }

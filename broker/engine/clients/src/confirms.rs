@@ -79,6 +79,17 @@ impl Awaited {
         }
     }
 
+    fn contains(&self, queue: QueueId) -> bool {
+        match self {
+            Self::None => false,
+            Self::One(waited) => *waited == queue,
+            Self::Many(fanout) => fanout
+                .targets
+                .binary_search(&queue)
+                .is_ok_and(|index| fanout.answered[index / 64] & (1u64 << (index % 64)) == 0),
+        }
+    }
+
     /// Records a queue's answer. Returns whether it was awaited.
     fn remove(&mut self, queue: QueueId) -> bool {
         match self {
@@ -169,6 +180,13 @@ impl ConfirmTracker {
         }
     }
 
+    /// Whether the oldest publish waits for one of these queues, although nearly all later publishes are answered.
+    #[inline]
+    pub(crate) fn is_lagging(&self, targets: &[QueueId]) -> bool {
+        self.slots.len() > MIN_LAG + LAG_RATIO * self.waiting
+            && self.slots.front().is_some_and(|oldest| targets.iter().any(|queue| oldest.awaited.contains(*queue)))
+    }
+
     /// The number of publishes that wait for a queue.
     #[inline]
     pub(crate) fn waiting(&self) -> usize {
@@ -237,6 +255,10 @@ impl ConfirmTracker {
 
 /// The capacity that an idle channel may retain after a burst.
 const IDLE_CAPACITY: usize = 1024;
+/// A queue lags if the publishes since its oldest unanswered one exceed this number, plus [`LAG_RATIO`] for each
+/// unanswered publish.
+const MIN_LAG: usize = 64;
+const LAG_RATIO: usize = 8;
 
 /// The unanswered publishes of all trackers of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -418,5 +440,21 @@ mod tests {
             prop_assert_eq!(tracker.next_sequence(), published + 1);
             prop_assert!(unanswered.is_empty());
         }
+    }
+
+    #[test]
+    fn only_a_queue_that_others_have_overtaken_is_lagging() {
+        let (stalled, healthy) = (QueueId(1), QueueId(2));
+        let mut tracker = ConfirmTracker::new(1);
+        tracker.publish(&queues(&[1, 2]), 10);
+        for _ in 0..200 {
+            tracker.publish(&queues(&[2]), 10);
+        }
+        assert!(!tracker.is_lagging(&[stalled]));
+        tracker.on_answer(healthy, &[(1, 201)], true);
+        assert!(tracker.is_lagging(&[stalled]));
+        assert!(!tracker.is_lagging(&[healthy]));
+        tracker.on_answer(stalled, &[(1, 1)], true);
+        assert!(!tracker.is_lagging(&[stalled]));
     }
 }

@@ -33,6 +33,8 @@ const PREFIX: &str = "amq.rabbitmq.reply-to.";
 const WAITING: usize = 4096;
 /// The most octets that these replies may have in total.
 const WAITING_BYTES: usize = 4 << 20;
+/// Replies that wait behind this many others are copied, because each may keep a whole read buffer alive.
+const MAX_SHARED: usize = 256;
 /// How long another node may take to answer whether a requester is still there.
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -150,11 +152,14 @@ struct Requester {
 impl Requester {
     fn take(&self, message: Message) {
         let weight = message.weight();
-        let reply = Reply { channel: self.channel, consumer: self.consumer, message };
-        if self.bytes.fetch_add(weight, Relaxed) > WAITING_BYTES || self.sender.try_send(reply).is_err() {
+        let has_room = self.bytes.fetch_add(weight, Relaxed) <= WAITING_BYTES;
+        let Some(permit) = self.sender.try_reserve().ok().filter(|_| has_room) else {
             self.bytes.fetch_sub(weight, Relaxed);
             debug!("dropped a direct reply: the requester is not reading");
-        }
+            return;
+        };
+        let message = if WAITING - self.sender.capacity() > MAX_SHARED { message.detached() } else { message };
+        permit.send(Reply { channel: self.channel, consumer: self.consumer, message });
     }
 }
 
@@ -307,5 +312,17 @@ mod tests {
         direct.send((0..2 * WAITING).map(|_| (address, message(0))).collect());
         assert_eq!(std::iter::from_fn(|| inbox.next_now()).count(), WAITING);
         assert_eq!(inbox.bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_backlog_of_replies_keeps_no_further_buffers_alive() {
+        let direct = Direct::new(NodeId(1));
+        let inbox = Inbox::default();
+        let address = direct.open(&inbox, 1, 1);
+        direct.send((0..MAX_SHARED).map(|_| (address, message(1))).collect());
+        let buffer = Bytes::from(vec![7; 1000]);
+        direct.send(vec![(address, Message { body: buffer.slice(..10), ..Message::default() })]);
+        assert_eq!(inbox.bytes.load(Relaxed), MAX_SHARED + 10);
+        assert!(buffer.is_unique());
     }
 }

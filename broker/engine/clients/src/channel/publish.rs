@@ -141,7 +141,11 @@ impl Channel {
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.
     #[inline]
     pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
-        let Routed { queues, audience, replies, message, mandatory } = routed;
+        let Routed { queues, audience, replies, mut message, mandatory } = routed;
+        if self.confirms.is_lagging(&queues) {
+            // Copied, because a slice would keep the read buffer alive, with the traffic of other queues in it.
+            message = message.detached();
+        }
         let reached = (queues.len() + replies.len()) as u64 + u64::from(!audience.is_empty());
         self.count(ctx, |counters| {
             counters.routed += reached;

@@ -28,11 +28,13 @@ pub(super) struct Publishes {
 }
 
 impl Publishes {
-    pub(super) fn add(&mut self, routed: Routed, budget: usize) -> Result<(), ChannelError> {
-        self.size += size_of::<Routed>() + routed.message.properties.len() + routed.message.body.len();
+    pub(super) fn add(&mut self, mut routed: Routed, budget: usize) -> Result<(), ChannelError> {
+        self.size += size_of::<Routed>() + routed.message.weight();
         if self.size > budget {
             return Err(ChannelError::TransactionTooLarge(budget));
         }
+        // Copied, because a slice would keep the read buffer alive, with the traffic of other channels in it.
+        routed.message = routed.message.detached();
         self.all.push(routed);
         Ok(())
     }
