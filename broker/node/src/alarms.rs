@@ -37,6 +37,12 @@ pub(super) fn unguarded(config: &Config, trust: &Trust) -> watch::Receiver<Optio
     watch::channel(alarm).1
 }
 
+/// Lets the state of backlogs take half of the memory below the alarm. The rest of it moves to disk.
+pub(super) fn limit_backlogs(limits: &AlarmConfig, data: &Path) {
+    let Resources { memory_limit, disk_free_limit, .. } = measure(limits, data);
+    warren_broker::spill::enable(data, memory_limit / 2, disk_free_limit);
+}
+
 /// Watches the resources until the task is dropped.
 pub(super) async fn watch(
     membership: Membership,

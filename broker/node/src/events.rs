@@ -160,32 +160,18 @@ impl Observer for CatalogEvents {
     }
 }
 
-/// Keeps the shards informed of this node's lease, the live processes and its resources, until their sources end.
-pub(super) fn follow(membership: &Membership, resources: watch::Receiver<Resources>, shards: &Shards) {
+/// Keeps the shards informed of this node's lease, the live processes and the free disk space, until their sources end.
+pub(super) fn follow(membership: &Membership, mut resources: watch::Receiver<Resources>, shards: &Shards) {
     forward(membership.lease(), shards.clone(), |until| Input::Lease(*until));
     forward(membership.live(), shards.clone(), |live| Input::Live(live.clone()));
-    // Retained replicas give way well before the alarm blocks publishers.
-    let is_disk_low = |resources: &Resources| resources.disk_free / 2 < resources.disk_free_limit;
-    forward_flag(resources.clone(), shards.clone(), is_disk_low, Input::DiskLow);
-    // A backlog that has raised the alarm must still load completely after a failover.
-    let total = crate::alarms::memory("self").unwrap_or(u64::MAX);
-    let is_memory_low = move |&Resources { memory_used, memory_limit, .. }: &Resources| {
-        memory_used > memory_limit.saturating_add(memory_limit.min(total.saturating_sub(memory_limit)) / 2)
-    };
-    forward_flag(resources, shards.clone(), is_memory_low, Input::MemoryLow);
-}
-
-fn forward_flag(
-    mut resources: watch::Receiver<Resources>,
-    shards: Shards,
-    is_set: impl Fn(&Resources) -> bool + Send + Sync + 'static,
-    input: fn(bool) -> Input,
-) {
+    let shards = shards.clone();
     tokio::spawn(async move {
-        let mut was_set = false;
-        while resources.wait_for(|resources| is_set(resources) != was_set).await.is_ok() {
-            was_set = !was_set;
-            shards.catalog(input(was_set));
+        // Retained replicas give way well before the alarm blocks publishers.
+        let is_low = |resources: &Resources| resources.disk_free / 2 < resources.disk_free_limit;
+        let mut was_low = false;
+        while resources.wait_for(|resources| is_low(resources) != was_low).await.is_ok() {
+            was_low = !was_low;
+            shards.catalog(Input::DiskLow(was_low));
         }
     });
 }

@@ -319,6 +319,7 @@ impl Cluster for Node {
             links_up: self.linked().len() as u64,
             commits: self.shards.commit_stats(),
             resources: *self.resources.borrow(),
+            spilled: warren_broker::spill::spilled_bytes(),
             scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),

@@ -7,33 +7,26 @@ use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The most elements in a chunk. Tests use small chunks, so that they split often.
-const CHUNK: usize = if cfg!(test) { 4 } else { 256 };
+use crate::Element;
+use crate::chunks::{Chunk, Chunks, Cursor};
+
 /// The number of elements that one call of [`PackedSet::sweep`] examines.
 const SWEEP_STEP: usize = 4;
 
 /// An ordered set of small elements, stored in sorted chunks. Operations at either end take constant time.
 #[derive(Clone)]
 pub struct PackedSet<T> {
-    /// A chunk is empty only if it is the only one, so that a set that is often empty does not allocate each time.
-    chunks: VecDeque<VecDeque<T>>,
+    chunks: Chunks<T>,
     len: usize,
-}
-
-/// The place of an element, or the place after the last one. A change of the set invalidates it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cursor {
-    chunk: usize,
-    index: usize,
 }
 
 impl<T> Default for PackedSet<T> {
     fn default() -> Self {
-        Self { chunks: VecDeque::new(), len: 0 }
+        Self { chunks: Chunks::default(), len: 0 }
     }
 }
 
-impl<T: Copy + Ord> PackedSet<T> {
+impl<T: Element + Ord> PackedSet<T> {
     /// The number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -50,14 +43,14 @@ impl<T: Copy + Ord> PackedSet<T> {
     #[inline]
     #[must_use]
     pub fn first(&self) -> Option<T> {
-        self.chunks.front()?.front().copied()
+        self.chunks.first()
     }
 
     /// The highest element.
     #[inline]
     #[must_use]
     pub fn last(&self) -> Option<T> {
-        self.chunks.back()?.back().copied()
+        self.chunks.last()
     }
 
     /// The lowest element that is not below `from`.
@@ -68,7 +61,7 @@ impl<T: Copy + Ord> PackedSet<T> {
 
     /// All elements, ascending.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = T> + '_ {
-        self.chunks.iter().flatten().copied()
+        self.chunks.iter()
     }
 
     /// The elements that are not below `from`, ascending.
@@ -112,36 +105,21 @@ impl<T: Copy + Ord> PackedSet<T> {
         }
     }
 
-    /// The bytes that it has allocated. Visits every chunk.
-    #[must_use]
-    pub fn allocated(&self) -> usize {
-        let elements: usize = self.chunks.iter().map(VecDeque::capacity).sum();
-        self.chunks.capacity() * size_of::<VecDeque<T>>() + elements * size_of::<T>()
-    }
-
     /// The place of the first element for which `is_before` is false.
     #[inline]
     pub(crate) fn search(&self, is_before: impl Fn(&T) -> bool) -> Cursor {
-        if !self.first().as_ref().is_some_and(&is_before) {
-            return Cursor::default();
-        }
-        if self.last().as_ref().is_some_and(&is_before) {
-            let chunk = self.chunks.len() - 1;
-            return Cursor { chunk, index: self.chunks[chunk].len() };
-        }
-        let chunk = self.chunks.partition_point(|chunk| chunk.back().is_some_and(&is_before));
-        Cursor { chunk, index: self.chunks[chunk].partition_point(is_before) }
+        self.chunks.search(is_before)
     }
 
     #[inline]
     pub(crate) fn get(&self, cursor: Cursor) -> Option<T> {
-        self.chunks.get(cursor.chunk)?.get(cursor.index).copied()
+        self.chunks.get(cursor)
     }
 
     /// Replaces an element by one that has the same place in the order.
     #[inline]
     pub(crate) fn set(&mut self, cursor: Cursor, element: T) {
-        self.chunks[cursor.chunk][cursor.index] = element;
+        self.chunks.load(cursor.chunk)[cursor.index] = element;
     }
 
     /// The place after an element.
@@ -152,7 +130,8 @@ impl<T: Copy + Ord> PackedSet<T> {
 
     #[inline]
     fn normalize(&self, cursor: Cursor) -> Cursor {
-        let is_between_chunks = cursor.chunk + 1 < self.chunks.len() && cursor.index == self.chunks[cursor.chunk].len();
+        let is_between_chunks =
+            cursor.chunk + 1 < self.chunks.count() && cursor.index == self.chunks.len_of(cursor.chunk);
         if is_between_chunks { Cursor { chunk: cursor.chunk + 1, index: 0 } } else { cursor }
     }
 
@@ -162,23 +141,24 @@ impl<T: Copy + Ord> PackedSet<T> {
 
     /// Inserts an element that belongs at this place.
     pub(crate) fn insert_at(&mut self, Cursor { mut chunk, mut index }: Cursor, element: T) {
-        if self.chunks.is_empty() {
-            self.chunks.reserve_exact(1);
-            self.chunks.push_back(VecDeque::new());
+        let capacity = Chunk::<T>::CAPACITY;
+        if self.chunks.count() == 0 {
+            self.chunks.insert(0, VecDeque::new());
         }
-        if self.chunks[chunk].len() == CHUNK {
+        if self.chunks.len_of(chunk) == capacity {
             // Ascending inserts leave full chunks behind.
-            let at = if index == CHUNK { CHUNK } else { CHUNK / 2 };
-            let upper = self.chunks[chunk].split_off(at);
-            self.chunks[chunk].shrink_to_fit();
+            let at = if index == capacity { capacity } else { capacity / 2 };
+            let lower = self.chunks.load(chunk);
+            let upper = lower.split_off(at);
+            lower.shrink_to_fit();
             self.chunks.insert(chunk + 1, upper);
             if index >= at {
                 (chunk, index) = (chunk + 1, index - at);
             }
         }
-        let elements = &mut self.chunks[chunk];
+        let elements = self.chunks.load(chunk);
         if elements.len() == elements.capacity() {
-            elements.reserve_exact(elements.len().clamp(2, 32).min(CHUNK - elements.len()));
+            elements.reserve_exact(elements.len().min(capacity / 8).max(2).min(capacity - elements.len()));
         }
         elements.insert(index, element);
         self.len += 1;
@@ -186,7 +166,7 @@ impl<T: Copy + Ord> PackedSet<T> {
 
     /// Removes an element, and returns the place of the next one.
     pub(crate) fn remove_at(&mut self, cursor: Cursor) -> Cursor {
-        let elements = &mut self.chunks[cursor.chunk];
+        let elements = self.chunks.load(cursor.chunk);
         elements.remove(cursor.index);
         self.len -= 1;
         if elements.capacity() > elements.len() * 2 + 8 {
@@ -196,14 +176,11 @@ impl<T: Copy + Ord> PackedSet<T> {
             return self.normalize(cursor);
         }
         self.chunks.remove(cursor.chunk);
-        if self.chunks.capacity() > self.chunks.len() * 4 {
-            self.chunks.shrink_to(self.chunks.len() * 2);
-        }
-        if cursor.chunk < self.chunks.len() { cursor } else { self.search(|_| true) }
+        if cursor.chunk < self.chunks.count() { cursor } else { self.search(|_| true) }
     }
 }
 
-impl<T: Copy + Ord> FromIterator<T> for PackedSet<T> {
+impl<T: Element + Ord> FromIterator<T> for PackedSet<T> {
     fn from_iter<I: IntoIterator<Item = T>>(elements: I) -> Self {
         let mut set = Self::default();
         elements.into_iter().for_each(|element| _ = set.insert(element));
@@ -211,28 +188,28 @@ impl<T: Copy + Ord> FromIterator<T> for PackedSet<T> {
     }
 }
 
-impl<T: Copy + Ord> PartialEq for PackedSet<T> {
+impl<T: Element + Ord> PartialEq for PackedSet<T> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
 
-impl<T: Copy + Ord> Eq for PackedSet<T> {}
+impl<T: Element + Ord> Eq for PackedSet<T> {}
 
-impl<T: Copy + Ord + Hash> Hash for PackedSet<T> {
+impl<T: Element + Ord + Hash> Hash for PackedSet<T> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
         self.iter().for_each(|element| element.hash(state));
     }
 }
 
-impl<T: Copy + Ord + fmt::Debug> fmt::Debug for PackedSet<T> {
+impl<T: Element + Ord + fmt::Debug> fmt::Debug for PackedSet<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_set().entries(self.iter()).finish()
     }
 }
 
-impl<T: Copy + Ord + Serialize> Serialize for PackedSet<T> {
+impl<T: Element + Ord + Serialize> Serialize for PackedSet<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut sequence = serializer.serialize_seq(Some(self.len))?;
         self.iter().try_for_each(|element| serde::ser::SerializeSeq::serialize_element(&mut sequence, &element))?;
@@ -240,7 +217,7 @@ impl<T: Copy + Ord + Serialize> Serialize for PackedSet<T> {
     }
 }
 
-impl<'de, T: Copy + Ord + Deserialize<'de>> Deserialize<'de> for PackedSet<T> {
+impl<'de, T: Element + Ord + Deserialize<'de>> Deserialize<'de> for PackedSet<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Vec::deserialize(deserializer).map(Self::from_iter)
     }
@@ -253,10 +230,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::{MemoryPages, Pager, spilled_bytes};
 
     proptest! {
         #[test]
         fn behaves_like_a_b_tree(operations in proptest::collection::vec((0..6, 0u8..60), 0..300)) {
+            Pager::spill_on_this_thread(MemoryPages::default());
             let (mut set, mut model) = (PackedSet::default(), BTreeSet::new());
             for (kind, value) in operations {
                 match kind {
@@ -269,7 +248,7 @@ mod tests {
             }
             prop_assert_eq!(&set, &model.into_iter().collect());
             while set.pop_first().is_some() {}
-            prop_assert!(set.allocated() <= 4 * size_of::<VecDeque<u8>>() + 8);
+            prop_assert!(set.chunks.allocated() <= 4 * size_of::<Chunk<u8>>() + 8 && spilled_bytes() == 0);
         }
     }
 }

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::{SerializeMap, SerializeStruct};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::PackedSet;
-use crate::packed::Cursor;
+use crate::chunks::Cursor;
 
 /// A set of `u64` as disjoint, non-adjacent half-open ranges. Each takes about 18 bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(from = "Serialized", into = "Serialized")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(from = "Serialized")]
 pub struct RangeSet {
     /// Start and exclusive end.
     ranges: PackedSet<(u64, u64)>,
@@ -20,10 +21,11 @@ pub struct RangeSet {
 }
 
 /// The form that backups and the messages between sites contain.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Serialized {
     ranges: BTreeMap<u64, u64>,
-    len: u64,
+    #[serde(rename = "len")]
+    _len: u64,
 }
 
 impl From<Serialized> for RangeSet {
@@ -32,9 +34,23 @@ impl From<Serialized> for RangeSet {
     }
 }
 
-impl From<RangeSet> for Serialized {
-    fn from(set: RangeSet) -> Self {
-        Self { ranges: set.ranges.iter().collect(), len: set.len }
+/// Writes the form of `Serialized` without a copy of the ranges, which may not fit into memory.
+impl Serialize for RangeSet {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Serialized", 2)?;
+        fields.serialize_field("ranges", &AsMap(&self.ranges))?;
+        fields.serialize_field("len", &self.len)?;
+        fields.end()
+    }
+}
+
+struct AsMap<'a>(&'a PackedSet<(u64, u64)>);
+
+impl Serialize for AsMap<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(self.0.len()))?;
+        self.0.iter().try_for_each(|(start, end)| map.serialize_entry(&start, &end))?;
+        map.end()
     }
 }
 
@@ -214,7 +230,7 @@ mod tests {
     }
 
     fn op() -> impl Strategy<Value = Op> {
-        (0..5, 0u64..60, 0u64..12).prop_map(|(kind, start, length)| match kind {
+        (0..5, 0u64..200, 0u64..12).prop_map(|(kind, start, length)| match kind {
             0 => Op::Insert(start..start + length),
             1 => Op::Remove(start..start + length),
             2 => Op::InsertOne(start),
@@ -225,7 +241,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn behaves_like_a_set_of_numbers(ops in proptest::collection::vec(op(), 0..60), from in 0u64..70) {
+        fn behaves_like_a_set_of_numbers(ops in proptest::collection::vec(op(), 0..150), from in 0u64..210) {
+            crate::Pager::spill_on_this_thread(crate::MemoryPages::default());
             let mut set = RangeSet::new();
             let mut model = BTreeSet::new();
             for op in ops {
@@ -257,7 +274,7 @@ mod tests {
                 set.iter_from(from).flatten().collect::<Vec<_>>(),
                 model.iter().copied().filter(|v| *v >= from).collect::<Vec<_>>()
             );
-            for value in 0..75 {
+            for value in 0..215 {
                 prop_assert_eq!(set.contains(value), model.contains(&value));
                 prop_assert_eq!(set.len_below(value), model.range(..value).count() as u64);
                 prop_assert_eq!(set.first_from(value), model.range(value..).next().copied());

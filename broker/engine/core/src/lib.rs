@@ -22,7 +22,8 @@
 //! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host;
 //!   `traces.rs`: what happened to single messages
 //! - `backup`: messages read out of the store for backups, and brought back; `integrity`: verified reads and scrubbing
-//! - `descriptors.rs`: limits for open files; `restart.rs`: restarts the program
+//! - `descriptors.rs`: limits for open files; `spill.rs`: the file for the state of large backlogs;
+//!   `restart.rs`: restarts the program
 
 pub mod alarm;
 pub mod arguments;
@@ -59,6 +60,7 @@ pub mod routing;
 pub mod scram;
 pub mod shard;
 pub mod sites;
+pub mod spill;
 mod throttle;
 pub mod traces;
 pub mod transfer;

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use warren_ranges::PackedSet;
+use warren_ranges::{Element, PackedSet};
 
 /// The most messages that one call takes from a table, so that other queues of the shard get their turn.
 pub const MAX_DUE: usize = 16_384;
@@ -19,6 +19,18 @@ const MAX_TIME: u64 = u64::MAX >> COUNT_BITS;
 /// The time, the first offset and the number of messages, from the highest bits to the lowest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Run(u128);
+
+impl Element for Run {
+    const BYTES: usize = u128::BYTES;
+
+    fn encode(self, to: &mut [u8]) {
+        self.0.encode(to);
+    }
+
+    fn decode(from: &[u8]) -> Self {
+        Self(u128::decode(from))
+    }
+}
 
 impl Run {
     fn new(time: u64, offsets: Range<u64>) -> Self {

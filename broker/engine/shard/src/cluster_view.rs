@@ -22,7 +22,6 @@ pub(crate) struct Cluster {
     pub(crate) links: FxHashMap<NodeId, Process>,
     pub(crate) lost: BTreeSet<Bytes>,
     pub(crate) is_disk_low: bool,
-    pub(crate) is_memory_low: bool,
     pub(crate) settings: Settings,
 }
 
@@ -39,7 +38,6 @@ impl Cluster {
             links: FxHashMap::default(),
             lost: BTreeSet::new(),
             is_disk_low: false,
-            is_memory_low: false,
             settings,
         }
     }
@@ -56,10 +54,9 @@ impl Cluster {
             ref links,
             ref lost,
             is_disk_low,
-            is_memory_low,
             ref settings,
         } = *self;
-        ClusterView { now, wall, me, lease, live, left, boots, links, lost, is_disk_low, is_memory_low, settings }
+        ClusterView { now, wall, me, lease, live, left, boots, links, lost, is_disk_low, settings }
     }
 }
 
@@ -81,8 +78,6 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) lost: &'a BTreeSet<Bytes>,
     /// See [`crate::step::Input::DiskLow`].
     pub(crate) is_disk_low: bool,
-    /// See [`crate::step::Input::MemoryLow`].
-    pub(crate) is_memory_low: bool,
     pub(crate) settings: &'a Settings,
 }
 

@@ -52,8 +52,6 @@ pub struct Settings {
     /// The same for all queues of the shard together. Beyond it, each queue keeps only as much as
     /// one read returns.
     pub shard_cache: usize,
-    /// How many of its inherited messages a queue loads even if the node is short of memory.
-    pub intake_window: u64,
     /// The size of one read of the log for deliveries, in bytes.
     pub read_bytes: usize,
     /// How many messages of a queue may be on their way to an exchange.
@@ -100,7 +98,6 @@ impl Settings {
             watermark_ahead: 8_192,
             queue_cache: 4 << 20,
             shard_cache: 64 << 20,
-            intake_window: 100_000,
             read_bytes: 256 << 10,
             transfer_messages: 1_024,
             transfer_bytes: 1 << 20,

@@ -412,7 +412,6 @@ impl Shard {
                 self.cluster.is_disk_low = is_low;
                 self.each(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);
             }
-            Input::MemoryLow(is_low) => self.cluster.is_memory_low = is_low,
             Input::Status { request, queues } => {
                 let statuses = queues.into_iter().filter_map(|queue| {
                     let local = self.queues.get_mut(&queue)?;

@@ -93,7 +93,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         checkpoint,
         damage,
     } = figures;
-    let Counts { ready, unread, unacked, bytes, consumers, wanting } = counts;
+    let Counts { ready, unacked, bytes, consumers, wanting } = counts;
     // Every partition has all consumers. Their prefetch may be in use at any, so room here says nothing.
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
     let consumers = if queue.partition() == 0 { consumers } else { 0 };
@@ -115,10 +115,6 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         )
     } else {
         match waits {
-            None if unread > 0 => (
-                "running",
-                format!("the leader is short of memory: {unread} messages are not loaded, and wait for the older ones"),
-            ),
             None => ("running", alone(assignment).unwrap_or_default()),
             Some(Waits::Log) => {
                 ("taking-over", "the new leader is reconciling the mirrors; deliveries resume shortly".to_owned())
@@ -200,5 +196,5 @@ fn stream_counts(stream: &Stream, copy: Option<&Copy>) -> Option<Counts> {
     let live = copy?.replica.queue_state().live();
     let bytes =
         live.first().and_then(|first| copy?.replica.parts(Offset(first)).next()).map_or(0, |(_, bytes, _)| bytes);
-    Some(Counts { ready: live.len(), unread: 0, unacked, consumers, bytes, wanting: false })
+    Some(Counts { ready: live.len(), unacked, consumers, bytes, wanting: false })
 }

@@ -112,8 +112,6 @@ pub enum Input {
     Lease(Moment),
     /// Whether this node's disk is too full to retain replicas that have moved away (§6.6).
     DiskLow(bool),
-    /// Whether this node's memory is too full to load the state of further inherited messages.
-    MemoryLow(bool),
     /// A queue of a standby site follows its source. It is ignored unless this process leads the queue.
     Follow(QueueId, Box<Update>),
     /// A status query.

@@ -159,7 +159,6 @@ mod tests {
         let assignment = Assignment { predecessor: Some(predecessor), ..Assignment::default() };
         let cluster = ClusterView {
             is_disk_low: false,
-            is_memory_low: false,
             now: Moment(0),
             wall: 0,
             me,

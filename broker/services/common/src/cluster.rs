@@ -97,6 +97,8 @@ pub struct NodeStats {
     pub commits: CommitStats,
     /// Memory and free disk space, as measured last, and their limits.
     pub resources: Resources,
+    /// The bytes of per-message state that have moved from memory to disk.
+    pub spilled: u64,
     /// Whether the node's policy file is in effect, if it has one.
     pub policy_file: Option<bool>,
     /// The scrubber's statistics, unless it is disabled.

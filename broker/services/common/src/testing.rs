@@ -265,6 +265,7 @@ impl Cluster for FakeCluster {
         let mut by_time = CommitStats::default().by_time;
         (by_time[3], by_time[14]) = (4, 1);
         NodeStats {
+            spilled: 0,
             scrub: Some(Default::default()),
             connections: 3,
             max_connections: 100,

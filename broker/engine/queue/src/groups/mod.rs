@@ -8,11 +8,12 @@ mod name;
 mod table;
 
 use std::cell::Cell;
-use std::collections::VecDeque;
 
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
+use warren_ranges::{Element, PackedList};
 
-use name::Name;
+use name::{PREFIX_BYTES, Prefix};
 use table::Table;
 
 /// The `published` of a member that has left.
@@ -21,6 +22,8 @@ const GONE: u32 = u32::MAX;
 const SPARE: usize = 1 << 16;
 /// The number of groups up to which [`Groups::candidates`] returns all of them.
 const SAMPLE: usize = 16_384;
+/// Longer names are truncated to this many bytes.
+const MAX_NAME: usize = 255;
 
 /// The group of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +46,20 @@ struct Member {
     published: u32,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+impl Element for Member {
+    const BYTES: usize = <((u64, u64), u32, u32)>::BYTES;
+
+    fn encode(self, to: &mut [u8]) {
+        ((self.offset, self.group), self.next, self.published).encode(to);
+    }
+
+    fn decode(from: &[u8]) -> Self {
+        let ((offset, group), next, published) = Element::decode(from);
+        Self { offset, group, next, published }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
     hash: u64,
     /// The position of the first member. It is never gone.
@@ -52,17 +68,32 @@ pub(crate) struct Group {
     last: u32,
     /// The number of members.
     pub(crate) len: u32,
-    pub(crate) name: Name,
+    name: Prefix,
+}
+
+impl Element for Group {
+    const BYTES: usize = <(u64, (u32, u32, u32), Prefix)>::BYTES;
+
+    fn encode(self, to: &mut [u8]) {
+        (self.hash, (self.first, self.last, self.len), self.name).encode(to);
+    }
+
+    fn decode(from: &[u8]) -> Self {
+        let (hash, (first, last, len), name) = Element::decode(from);
+        Self { hash, first, last, len, name }
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Groups {
     /// By ascending offset. The first is never gone.
-    members: VecDeque<Member>,
+    members: PackedList<Member>,
     /// The position of `members[0]`. Positions wrap around, and stay valid when members are removed from the front.
     base: u32,
     gone: usize,
     by_hash: Table,
+    /// The names that exceed a [`Prefix`], of at most [`SAMPLE`] groups.
+    long_names: FxHashMap<u64, Box<[u8]>>,
     /// The group that [`Self::any`] found last.
     last_match: Cell<u64>,
 }
@@ -70,7 +101,7 @@ pub(crate) struct Groups {
 impl Groups {
     /// The number of groups.
     pub(crate) fn len(&self) -> usize {
-        self.by_hash.all().len()
+        self.by_hash.len()
     }
 
     /// Adds a message behind all others. Returns whether it is the first of its group.
@@ -78,31 +109,40 @@ impl Groups {
         let position = self.base.wrapping_add(self.members.len() as u32);
         let published = (published / 1_000).min(u64::from(GONE - 1)) as u32;
         self.members.push_back(Member { offset, group: hash, next: 0, published });
-        let new = || Group { hash, first: position, last: position, len: 0, name: Name::from(name) };
-        self.by_hash.get_or_insert_with(hash, new).append(position, &mut self.members, self.base)
+        let new = || Group { hash, first: position, last: position, len: 0, name: Prefix::of(name) };
+        let is_first = self.by_hash.get_or_insert_with(hash, new).append(position, &mut self.members, self.base);
+        if is_first && name.len() > PREFIX_BYTES && self.long_names.len() < SAMPLE {
+            self.long_names.insert(hash, name[..name.len().min(MAX_NAME)].into());
+        }
+        is_first
     }
 
     /// Whether a message is the first of its group; `None` if it is not a member.
     pub(crate) fn is_first(&self, offset: u64) -> Option<bool> {
         let index = self.find(offset)?;
-        Some(self.by_hash.get(self.members[index].group)?.first == self.base.wrapping_add(index as u32))
+        Some(self.by_hash.get(self.members.at(index).group)?.first == self.base.wrapping_add(index as u32))
     }
 
     /// Removes a message. Returns the message that has thereby become the first of its group.
     pub(crate) fn remove(&mut self, offset: u64) -> Option<u64> {
         let mut index = self.find(offset)?;
-        self.members[index].published = GONE;
+        self.members.at_mut(index).published = GONE;
         self.gone += 1;
-        let (group, mut successor) = (self.by_hash.get_mut(self.members[index].group)?, None);
+        let mut member = self.members.at(index);
+        let (group, mut successor) = (self.by_hash.get_mut(member.group)?, None);
         group.len -= 1;
         if group.len == 0 {
-            self.by_hash.remove(self.members[index].group);
+            self.by_hash.remove(member.group);
+            if !self.long_names.is_empty() {
+                self.long_names.remove(&member.group);
+            }
         } else if group.first == self.base.wrapping_add(index as u32) {
-            while self.members[index].published == GONE && self.members[index].next > 0 {
-                index += self.members[index].next as usize;
+            while member.published == GONE && member.next > 0 {
+                index += member.next as usize;
+                member = self.members.at(index);
             }
             group.first = self.base.wrapping_add(index as u32);
-            successor = Some(self.members[index].offset);
+            successor = Some(member.offset);
         }
         self.reclaim();
         successor
@@ -111,40 +151,38 @@ impl Groups {
     /// The next member of a message's group, unless it is gone.
     pub(crate) fn successor(&self, offset: u64) -> Option<u64> {
         let index = self.find(offset)?;
-        let next = Some(self.members[index].next as usize).filter(|next| *next > 0)?;
-        Some(self.members[index + next]).filter(|member| member.published != GONE).map(|member| member.offset)
+        let next = Some(self.members.at(index).next as usize).filter(|next| *next > 0)?;
+        Some(self.members.at(index + next)).filter(|member| member.published != GONE).map(|member| member.offset)
     }
 
     fn find(&self, offset: u64) -> Option<usize> {
         // While all recent messages have a group, the index follows from the offset.
-        let from_back = usize::try_from(self.members.back()?.offset.checked_sub(offset)?).ok()?;
-        let guess = (self.members.len() - 1).checked_sub(from_back).filter(|at| self.members[*at].offset == offset);
-        let index = guess.or_else(|| self.members.binary_search_by_key(&offset, |member| member.offset).ok())?;
-        (self.members[index].published != GONE).then_some(index)
+        let from_back = usize::try_from(self.members.last()?.offset.checked_sub(offset)?).ok()?;
+        let guess = (self.members.len() - 1).checked_sub(from_back).filter(|at| self.members.at(*at).offset == offset);
+        let index = guess.unwrap_or_else(|| self.members.partition_point(|member| member.offset < offset));
+        let member = self.members.at(index);
+        (member.offset == offset && member.published != GONE).then_some(index)
     }
 
     /// Frees the members that are gone. The list is rebuilt when they are the majority, at a constant cost per
     /// removed member.
     fn reclaim(&mut self) {
-        while self.members.pop_front_if(|member| member.published == GONE).is_some() {
+        while self.members.first().is_some_and(|member| member.published == GONE) {
+            self.members.pop_front();
             self.base = self.base.wrapping_add(1);
             self.gone -= 1;
         }
         if self.gone * 2 > self.members.len() {
-            self.members.retain(|member| member.published != GONE);
-            self.gone = 0;
-            for member in &mut self.members {
-                member.next = 0;
-                self.by_hash.get_mut(member.group).into_iter().for_each(|group| group.len = 0);
-            }
-            for index in 0..self.members.len() {
-                if let Some(group) = self.by_hash.get_mut(self.members[index].group) {
-                    group.append(self.base.wrapping_add(index as u32), &mut self.members, self.base);
+            let (mut before, mut position) = (std::mem::take(&mut self.members), self.base);
+            self.by_hash.for_each_mut(|group| group.len = 0);
+            while let Some(member) = before.pop_front() {
+                if let Some(group) = (member.published != GONE).then(|| self.by_hash.get_mut(member.group)).flatten() {
+                    self.members.push_back(Member { next: 0, ..member });
+                    group.append(position, &mut self.members, self.base);
+                    position = position.wrapping_add(1);
                 }
             }
-        }
-        if self.members.capacity() > SPARE + self.members.len() * 4 {
-            self.members.shrink_to(self.members.len() * 2);
+            self.gone = 0;
         }
         if self.by_hash.capacity() > SPARE + self.len() * 4 {
             self.by_hash.shrink();
@@ -153,40 +191,44 @@ impl Groups {
 
     /// Frees the spare capacity of a burst that is over.
     pub(crate) fn shrink(&mut self) {
-        self.members.shrink_to(self.members.len() * 2);
+        self.members.shrink();
         self.by_hash.shrink();
+        self.long_names.shrink_to(self.long_names.len() * 2);
+    }
+
+    pub(crate) fn name_of(&self, group: &Group) -> Vec<u8> {
+        self.long_names.get(&group.hash).map_or_else(|| group.name.into(), |name| name.to_vec())
     }
 
     /// The offset of a group's first member, and when it was published, in seconds since 1970.
     pub(crate) fn first_of(&self, group: &Group) -> (u64, u32) {
-        let first = &self.members[group.first.wrapping_sub(self.base) as usize];
+        let first = self.members.at(group.first.wrapping_sub(self.base) as usize);
         (first.offset, first.published)
     }
 
     /// The first member of every group.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = u64> {
-        self.by_hash.all().iter().map(|group| self.first_of(group).0)
+        self.by_hash.iter().map(|group| self.first_of(&group).0)
     }
 
     /// Whether the hash of any group matches. A repeated call costs nothing while the last match exists.
     pub(crate) fn any(&self, matches: impl Fn(u64) -> bool) -> bool {
         let last = Some(self.last_match.get()).filter(|last| self.by_hash.get(*last).is_some());
-        let found =
-            last.into_iter().chain(self.by_hash.all().iter().map(|group| group.hash)).find(|hash| matches(*hash));
+        let found = last.into_iter().chain(self.by_hash.iter().map(|group| group.hash)).find(|hash| matches(*hash));
         found.inspect(|hash| self.last_match.set(*hash)).is_some()
     }
 
     /// The groups among which to look for the deepest and the oldest, at a bounded cost. Of too many groups,
     /// these are the ones of the oldest messages and of an even sample of all messages.
-    pub(crate) fn candidates(&self) -> Vec<&Group> {
+    pub(crate) fn candidates(&self) -> Vec<Group> {
         if self.len() <= SAMPLE {
-            return self.by_hash.all().iter().collect();
+            return self.by_hash.iter().collect();
         }
         // A fixed stride would miss groups that publish in a regular pattern.
         let stride = self.members.len() / SAMPLE;
         let jitter = |nth: usize| ((nth as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % stride;
         let indexes = (0..SAMPLE).flat_map(|nth| [nth, nth * stride + jitter(nth)]);
-        let mut hashes: Vec<u64> = indexes.map(|index| self.members[index].group).collect();
+        let mut hashes: Vec<u64> = indexes.map(|index| self.members.at(index).group).collect();
         hashes.sort_unstable();
         hashes.dedup();
         hashes.iter().filter_map(|hash| self.by_hash.get(*hash)).collect()
@@ -195,11 +237,11 @@ impl Groups {
 
 impl Group {
     /// Links the member at this position. Returns whether it is the first.
-    fn append(&mut self, position: u32, members: &mut VecDeque<Member>, base: u32) -> bool {
+    fn append(&mut self, position: u32, members: &mut PackedList<Member>, base: u32) -> bool {
         if self.len == 0 {
             self.first = position;
         } else {
-            members[self.last.wrapping_sub(base) as usize].next = position.wrapping_sub(self.last);
+            members.at_mut(self.last.wrapping_sub(base) as usize).next = position.wrapping_sub(self.last);
         }
         self.last = position;
         self.len += 1;
@@ -223,7 +265,7 @@ mod tests {
             assert!(groups.push(offset, of(offset)));
             assert_eq!(groups.remove(offset), None);
         }
-        assert!(groups.members.capacity() <= 8 && groups.by_hash.capacity() <= 8, "{groups:?}");
+        assert!(groups.members.len() <= 8 && groups.by_hash.capacity() <= 8, "{groups:?}");
         assert_eq!((groups.remove(0), groups.remove(1), groups.len()), (Some(1), None, 0));
     }
 

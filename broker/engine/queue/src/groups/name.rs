@@ -1,46 +1,44 @@
-//! The name of a group. Short names, such as UUIDs, need no allocation.
+//! The name of a group, as far as it is stored with the group. That covers short names, such as UUIDs.
 
 use serde::{Deserialize, Serialize};
+use warren_ranges::Element;
 
-const INLINE: usize = 38;
-/// Longer names are truncated to this many bytes.
-const MAX: usize = 255;
+/// The most bytes of a [`Prefix`].
+pub(super) const PREFIX_BYTES: usize = 38;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<u8>", into = "Vec<u8>")]
-pub(crate) enum Name {
-    Inline(u8, [u8; INLINE]),
-    Boxed(Box<[u8]>),
-}
+pub(super) struct Prefix(u8, [u8; PREFIX_BYTES]);
 
-impl Name {
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        match self {
-            Self::Inline(len, bytes) => &bytes[..usize::from(*len)],
-            Self::Boxed(bytes) => bytes,
-        }
+impl Prefix {
+    pub(super) fn of(name: &[u8]) -> Self {
+        let (mut bytes, len) = ([0; PREFIX_BYTES], name.len().min(PREFIX_BYTES));
+        bytes[..len].copy_from_slice(&name[..len]);
+        Self(len as u8, bytes)
     }
 }
 
-impl From<&[u8]> for Name {
-    fn from(name: &[u8]) -> Self {
-        if name.len() > INLINE {
-            return Self::Boxed(name[..name.len().min(MAX)].into());
-        }
-        let mut bytes = [0; INLINE];
-        bytes[..name.len()].copy_from_slice(name);
-        Self::Inline(name.len() as u8, bytes)
+impl Element for Prefix {
+    const BYTES: usize = 1 + PREFIX_BYTES;
+
+    fn encode(self, to: &mut [u8]) {
+        (self.0, self.1).encode(to);
+    }
+
+    fn decode(from: &[u8]) -> Self {
+        let (len, bytes) = Element::decode(from);
+        Self(len, bytes)
     }
 }
 
-impl From<Vec<u8>> for Name {
+impl From<Vec<u8>> for Prefix {
     fn from(name: Vec<u8>) -> Self {
-        Self::from(&name[..])
+        Self::of(&name)
     }
 }
 
-impl From<Name> for Vec<u8> {
-    fn from(name: Name) -> Self {
-        name.as_bytes().to_vec()
+impl From<Prefix> for Vec<u8> {
+    fn from(Prefix(len, bytes): Prefix) -> Self {
+        bytes[..usize::from(len)].to_vec()
     }
 }

@@ -1,7 +1,8 @@
 //! The groups by their hashes. They lie in a dense list, because the spare places of a hash map would double their size.
 
 use hashbrown::HashTable;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use warren_ranges::PackedList;
 
 use super::Group;
 
@@ -10,74 +11,97 @@ const fn spread(hash: u64) -> u64 {
     hash.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26)
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<Group>", into = "Vec<Group>")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(from = "PackedList<Group>")]
 pub(super) struct Table {
-    groups: Vec<Group>,
+    groups: PackedList<Group>,
     /// Indexes into `groups`.
     places: HashTable<u32>,
 }
 
 impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.groups.len()
+    }
+
     /// All groups, in no order.
-    pub(super) fn all(&self) -> &[Group] {
-        &self.groups
+    pub(super) fn iter(&self) -> impl Iterator<Item = Group> {
+        self.groups.iter()
     }
 
     pub(super) fn capacity(&self) -> usize {
-        self.groups.capacity()
+        self.places.capacity()
     }
 
     fn place(&self, hash: u64) -> Option<usize> {
-        self.places.find(spread(hash), |place| self.groups[*place as usize].hash == hash).map(|place| *place as usize)
+        let matches = |place: &u32| self.groups.at(*place as usize).hash == hash;
+        self.places.find(spread(hash), matches).map(|place| *place as usize)
     }
 
-    pub(super) fn get(&self, hash: u64) -> Option<&Group> {
-        self.place(hash).map(|place| &self.groups[place])
+    pub(super) fn get(&self, hash: u64) -> Option<Group> {
+        self.place(hash).map(|place| self.groups.at(place))
     }
 
     pub(super) fn get_mut(&mut self, hash: u64) -> Option<&mut Group> {
-        self.place(hash).map(|place| &mut self.groups[place])
+        self.place(hash).map(|place| self.groups.at_mut(place))
+    }
+
+    pub(super) fn for_each_mut(&mut self, change: impl Fn(&mut Group)) {
+        (0..self.len()).for_each(|place| change(self.groups.at_mut(place)));
     }
 
     pub(super) fn get_or_insert_with(&mut self, hash: u64, new: impl FnOnce() -> Group) -> &mut Group {
         let place = self.place(hash).unwrap_or_else(|| {
+            if self.places.len() == self.places.capacity() {
+                self.reindex(self.len() * 3 / 2 + 1);
+            }
             let (place, groups) = (self.groups.len(), &mut self.groups);
-            groups.push(new());
-            self.places.insert_unique(spread(hash), place as u32, |place| spread(groups[*place as usize].hash));
+            groups.push_back(new());
+            self.places.insert_unique(spread(hash), place as u32, |place| spread(groups.at(*place as usize).hash));
             place
         });
-        &mut self.groups[place]
+        self.groups.at_mut(place)
     }
 
     pub(super) fn remove(&mut self, hash: u64) {
-        let found = self.places.find_entry(spread(hash), |place| self.groups[*place as usize].hash == hash);
+        let found = self.places.find_entry(spread(hash), |place| self.groups.at(*place as usize).hash == hash);
         let Ok((place, _)) = found.map(hashbrown::hash_table::OccupiedEntry::remove) else { return };
-        self.groups.swap_remove(place as usize);
-        if let Some(moved) = self.groups.get(place as usize)
-            && let Some(old) = self.places.find_mut(spread(moved.hash), |old| *old as usize == self.groups.len())
-        {
-            *old = place;
+        if let Some(moved) = self.groups.pop_back().filter(|moved| moved.hash != hash) {
+            *self.groups.at_mut(place as usize) = moved;
+            if let Some(old) = self.places.find_mut(spread(moved.hash), |old| *old as usize == self.groups.len()) {
+                *old = place;
+            }
         }
     }
 
-    /// Keeps room for twice as many groups as there are.
+    /// Keeps room for about twice as many groups as there are.
     pub(super) fn shrink(&mut self) {
-        self.groups.shrink_to(self.groups.len() * 2);
-        self.places.shrink_to(self.groups.len() * 2, |place| spread(self.groups[*place as usize].hash));
+        self.groups.shrink();
+        if self.capacity() > self.len() * 4 {
+            self.reindex(self.len() * 2);
+        }
+    }
+
+    /// Resizes the index. The hash table itself would read the groups in random order, and they may be on disk.
+    fn reindex(&mut self, capacity: usize) {
+        self.places = HashTable::with_capacity(capacity);
+        let hash_of = |place: &u32| spread(self.groups.at(*place as usize).hash);
+        for (place, group) in (0..).zip(self.groups.iter()) {
+            self.places.insert_unique(spread(group.hash), place, hash_of);
+        }
     }
 }
 
-impl From<Vec<Group>> for Table {
-    fn from(groups: Vec<Group>) -> Self {
-        let mut table = Self::default();
-        groups.into_iter().for_each(|group| _ = table.get_or_insert_with(group.hash, || group));
+impl From<PackedList<Group>> for Table {
+    fn from(groups: PackedList<Group>) -> Self {
+        let mut table = Self { groups, places: HashTable::new() };
+        table.reindex(table.len());
         table
     }
 }
 
-impl From<Table> for Vec<Group> {
-    fn from(table: Table) -> Self {
-        table.groups
+impl Serialize for Table {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.groups.serialize(serializer)
     }
 }

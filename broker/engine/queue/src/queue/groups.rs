@@ -15,7 +15,7 @@ const RETURNS_IN_PLACE: u32 = 20;
 /// One group of a queue, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// The group's name, truncated to 255 bytes.
+    /// The group's name, truncated to 255 bytes. If more than 16,384 groups have long names, the others keep 38 bytes.
     pub name: Vec<u8>,
     /// The number of its messages in the queue, delivered or not.
     pub messages: u64,
@@ -77,17 +77,17 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[must_use]
     pub fn top_groups(&self, limit: usize) -> TopGroups {
         let Some(groups) = self.ready.groups() else { return TopGroups::default() };
-        let mut candidates: Vec<(u64, &Group)> =
-            groups.candidates().into_iter().map(|group| (groups.first_of(group).0, group)).collect();
+        let mut candidates: Vec<(u64, Group)> =
+            groups.candidates().into_iter().map(|group| (groups.first_of(&group).0, group)).collect();
         let mut top = |depth: fn(&Group) -> u64| {
-            let rank = |(first, group): &(u64, &Group)| (Reverse(depth(group)), *first);
+            let rank = |(first, group): &(u64, Group)| (Reverse(depth(group)), *first);
             let count = limit.min(candidates.len());
             if count < candidates.len() {
                 candidates.select_nth_unstable_by_key(count, rank);
             }
             candidates[..count].sort_unstable_by_key(rank);
-            let summary = |(first, group): &(u64, &Group)| GroupSummary {
-                name: group.name.as_bytes().to_vec(),
+            let summary = |(first, group): &(u64, Group)| GroupSummary {
+                name: groups.name_of(group),
                 messages: group.len.into(),
                 oldest: groups.first_of(group).1.into(),
                 state: self.state_of(*first),

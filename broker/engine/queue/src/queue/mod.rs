@@ -65,8 +65,6 @@ pub enum Leave {
 pub struct Counts {
     /// Ready messages.
     pub ready: u64,
-    /// How many of them the queue has not been told about. See [`Queue::set_unread`].
-    pub unread: u64,
     /// Messages that are delivered and, as far as the leader knows, not acknowledged; that are
     /// reserved for another site; or that rest until they are delivered again.
     pub unacked: u64,
@@ -131,7 +129,6 @@ pub struct Arrival {
 #[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub struct Queue<K> {
     ready: Ready,
-    unread: u64,
     /// Messages that nobody can get any more: their settle is on its way into the log, or follows
     /// once they have been moved to an exchange.
     leaving: RangeSet,
@@ -177,7 +174,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         live.iter().for_each(|range| ready.insert_range(range));
         Self {
             ready,
-            unread: 0,
             leaving: RangeSet::default(),
             holds: FxHashMap::default(),
             reserved: Reserved::default(),
@@ -270,11 +266,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         (start..).zip(&weights[known..]).for_each(|(offset, weight)| self.sizes.add(offset, *weight));
         self.ready.insert_range(start..end);
         self.next = end;
-    }
-
-    /// Counts so many committed messages as ready that have not arrived yet.
-    pub fn set_unread(&mut self, messages: u64) {
-        self.unread = messages;
     }
 
     /// The messages that the queue began with and that do not count towards its bytes yet.
@@ -527,8 +518,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         // In a delay queue all messages wait alike.
         let (waiting, resting) = if self.resting.in_room { (self.resting.len(), 0) } else { (0, self.resting.len()) };
         Counts {
-            ready: self.ready.all().len() + waiting + self.unread,
-            unread: self.unread,
+            ready: self.ready.all().len() + waiting,
             unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + resting,
             consumers: self.consumers.attached(),
             bytes: self.sizes.bytes(),

@@ -144,7 +144,7 @@ impl Leader {
         self.takeover.inherit(queue_state.watermark().0, recipients, cluster);
         self.review_recipients_soon(cluster.now);
         let next = queue_state.next_offset().0;
-        let known = self.intake.inherit(queue_state, cluster.settings);
+        let known = self.intake.inherit(queue_state);
         let mut queue = Queue::new(cluster.settings.window, known, next, self.takeover.floor);
         queue.adopt(&self.rules);
         queue.number_consumers_from(self.epoch.0 << 32);

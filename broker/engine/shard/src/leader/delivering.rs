@@ -31,7 +31,7 @@ impl Leader {
                 // There is a message, but it lies above the watermark or its body or its metadata is
                 // still being read.
                 None if !delayed && queue.head().is_some() => return,
-                None if self.intake.is_reading() => return,
+                None if self.intake.has_more() => return,
                 None => {
                     self.totals.got_nothing += 1;
                     ToEntry::Empty { key, ready: 0 }

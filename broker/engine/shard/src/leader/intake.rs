@@ -5,10 +5,6 @@
 //!
 //! A queue without such rules, whose messages have neither a time to live, a high priority, a delivery time nor a
 //! request for notifications, costs only a look at one flag for each entry.
-//!
-//! The memory alarm keeps publishers from creating more of this state than a node can hold, but a leader can inherit
-//! more. It then *pauses*: it serves the messages that it has examined, and the others stay in the log until memory is
-//! free or fewer than [`Settings::intake_window`] are ready. Messages that clients hold are examined ahead of their turn.
 
 use std::sync::Arc;
 
@@ -16,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::block::Row;
 use warren_message::{BareFormat, Envelope, GroupKey, Message, group_hash};
-use warren_queue::{Arrival, Counts, Kind, Membership, Queue, Rules};
+use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::mutation::{self, Mutation};
@@ -25,37 +21,19 @@ use warren_replication::record;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
-use crate::cluster_view::ClusterView;
 use crate::seek::{Seek, Wanted};
-use crate::settings::Settings;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
     rules: Arc<Rules>,
     /// Committed messages that have not been examined yet.
     todo: RangeSet,
-    /// Nothing is delivered before everything below this offset has been examined, or the intake has paused.
+    /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
-    /// The offset after the highest message that was read from the log.
-    read_end: u64,
-    pace: Pace,
-    /// The messages in `todo` that clients claim, before and after they were examined ahead of their turn.
-    claimed: RangeSet,
-    early: RangeSet,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
     pub(super) keys: QueuedKeys,
-}
-
-/// How the inherited messages are read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Pace {
-    /// There are few of them, or all have been read.
-    Unlimited,
-    MayPause,
-    Paused,
-    Resumed,
 }
 
 /// Whether these rules need the envelope of every message.
@@ -79,10 +57,6 @@ impl Intake {
             rules,
             todo: RangeSet::default(),
             inherited: 0,
-            read_end: 0,
-            pace: Pace::Unlimited,
-            claimed: RangeSet::default(),
-            early: RangeSet::default(),
             seek: Seek::default(),
             schedule: Schedule::default(),
             keys: QueuedKeys::default(),
@@ -116,61 +90,17 @@ impl Intake {
 
     /// After a takeover: returns the messages that are ready without being examined. The others are
     /// read from the log first.
-    pub(super) fn inherit(&mut self, queue_state: &QueueState, settings: &Settings) -> Vec<std::ops::Range<u64>> {
+    pub(super) fn inherit(&mut self, queue_state: &QueueState) -> Vec<std::ops::Range<u64>> {
         self.inherited = queue_state.next_offset().0;
         self.learn_later(queue_state);
-        if self.todo.len() > settings.intake_window {
-            // During a pause, the others would overtake them.
-            (self.todo, self.pace) = (queue_state.live().clone(), Pace::MayPause);
-        }
         let mut known = queue_state.live().clone();
         self.todo.iter().for_each(|range| known.remove(range));
         known.iter().collect()
     }
 
-    /// Whether deliveries wait for an inherited message to be examined.
+    /// Whether an inherited message has not been examined yet.
     pub(super) fn is_inheriting(&self) -> bool {
-        match self.has_paused() {
-            true => !self.claimed.is_empty(),
-            false => self.todo.first().is_some_and(|first| first < self.inherited),
-        }
-    }
-
-    /// A client claims these messages, which must be in the queue before the claim is handled.
-    pub(super) fn expect_claim(&mut self, offsets: impl Iterator<Item = u64>) {
-        if self.has_paused() {
-            let is_missing = |offset: &u64| self.todo.contains(*offset) && !self.early.contains(*offset);
-            offsets.filter(is_missing).for_each(|offset| _ = self.claimed.insert_one(offset));
-        }
-    }
-
-    const fn has_paused(&self) -> bool {
-        matches!(self.pace, Pace::Paused | Pace::Resumed)
-    }
-
-    /// Pauses or resumes, and tells the queue how many messages it lacks. `live` is the number of all messages.
-    pub(super) fn pace(&mut self, queue: &mut Queue<ConsumerKey>, live: u64, cluster: &ClusterView<'_>) {
-        if self.pace == Pace::Unlimited {
-            return;
-        }
-        // After a change of the rules, ready messages may wait to be examined again.
-        let Counts { ready, unread, .. } = queue.counts();
-        let has_window = (ready - unread).min(live.saturating_sub(self.todo.len())) >= cluster.settings.intake_window;
-        self.pace = match self.pace {
-            _ if self.todo.is_empty() => Pace::Unlimited,
-            _ if cluster.is_memory_low && has_window => Pace::Paused,
-            Pace::Unlimited | Pace::MayPause => return,
-            Pace::Paused | Pace::Resumed => Pace::Resumed,
-        };
-        // After a change of the rules, `todo` also has messages that are in the queue.
-        let known = self.todo.iter().take_while(|range| range.start < self.read_end);
-        let known: u64 = known.map(|range| range.end.min(self.read_end) - range.start).sum();
-        queue.set_unread((self.todo.len() - known).saturating_sub(self.early.len()));
-    }
-
-    /// Whether more messages are about to be examined.
-    pub(super) fn is_reading(&self) -> bool {
-        self.has_more() && self.pace != Pace::Paused
+        self.todo.first().is_some_and(|first| first < self.inherited)
     }
 
     /// Whether any message has not been examined yet.
@@ -219,8 +149,6 @@ impl Intake {
     pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
         if !self.todo.is_empty() {
             self.todo.remove_one(offset);
-            self.claimed.remove_one(offset);
-            self.early.remove_one(offset);
         }
         self.schedule.settled(offset, live);
         if self.rules.releases_keys {
@@ -233,7 +161,7 @@ impl Intake {
         if self.seek.is_reading() {
             return None;
         }
-        let first = self.claimed.first().or(self.todo.first().filter(|_| self.pace != Pace::Paused))?;
+        let first = self.todo.first()?;
         Some(match self.seek.next() {
             Some(Wanted::Index(index, from)) if from <= first => Wanted::Index(index, first),
             _ => Wanted::Offset(first),
@@ -243,19 +171,13 @@ impl Intake {
     /// Handles the answer to a read.
     pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, bare: &BareFormat) {
         let Some(want) = self.seek.answered(request) else { return };
-        let (is_in_order, mut last) = (self.todo.first().is_some_and(|first| want <= first), None);
+        let mut last = None;
         for entry in entries {
             each(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
-                let is_claimed = self.claimed.remove_one(offset);
-                if is_in_order && self.todo.remove_one(offset) {
-                    self.early.remove_one(offset);
+                if self.todo.remove_one(offset) {
                     self.examine(queue, bare, (time, offset, message));
-                    self.read_end = self.read_end.max(offset + 1);
-                } else if is_claimed {
-                    self.early.insert_one(offset);
-                    self.examine_alone(queue, bare, (time, offset, message));
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);
@@ -265,14 +187,8 @@ impl Intake {
         self.seek.fell_short(last, end);
     }
 
-    /// Adds the next message to the queue and to its group.
-    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
-        self.examine_alone(queue, bare, stored);
-        self.assign_group(queue, bare, (stored.0, stored.1, &stored.2.row()));
-    }
-
     /// Adds a message to the queue, with everything that its envelope says about its stay there.
-    fn examine_alone(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
+    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
         let (rules, (time, offset, message)) = (&*self.rules, stored);
         let envelope = bare.envelope_of(message);
         self.keys.insert(rules, offset, &envelope.annotations);
@@ -285,6 +201,7 @@ impl Intake {
         if delivery_time.is_some() {
             queue.rest(offset, delivery_time);
         }
+        self.assign_group(queue, bare, (time, offset, &message.row()));
         // Publishers are not notified about a delay queue.
         if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
             queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));

@@ -93,9 +93,6 @@ impl Leader {
 
     /// Whether this message may be handled now (§6.4).
     fn may(&mut self, message: &ToLeader, cluster: &ClusterView<'_>) -> bool {
-        if let ToLeader::Claim { held, .. } = message {
-            self.intake.expect_claim(held.iter().map(|held| held.offset.0));
-        }
         match (message, self.waits(cluster)) {
             // A share or credit must not overtake its consumer.
             (ToLeader::Consume { .. } | ToLeader::Share { .. } | ToLeader::Flow { .. }, None) => !self.is_closed(),

@@ -433,9 +433,6 @@ impl Leader {
             self.senders.end_silent(log, cluster.settings);
         }
         self.supply.settle_bodiless(log);
-        if let Some(queue) = &mut self.queue {
-            self.intake.pace(queue, log.queue_state().live().len(), cluster);
-        }
         self.resume_publishes(log, cluster);
         self.work_off(log, cluster);
         let queue = self.queue.as_mut()?;

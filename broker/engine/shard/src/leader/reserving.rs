@@ -17,7 +17,8 @@ use crate::step::SiteStatus;
 /// The index of a site, which is added at its first use.
 pub(super) fn number(sites: &mut Vec<Bytes>, site: &Bytes) -> u32 {
     let at = sites.iter().position(|known| known == site).unwrap_or_else(|| {
-        sites.push(site.clone());
+        // Copied, because a slice would keep a whole peer frame alive.
+        sites.push(Bytes::copy_from_slice(site));
         sites.len() - 1
     });
     at as u32

@@ -174,7 +174,6 @@ impl Leader {
             let Counts { ready, unacked, .. } = queue.counts();
             (ready + unacked, queue.body_bytes() + unacked * queue.mean_body_size())
         });
-        // Messages that are not loaded do not count: they may turn out to be expired, scheduled or dead letters.
         let excess = queue.take_excess(max_length, max_bytes);
         self.bury(excess, Reason::MaxLength, log);
     }

@@ -136,9 +136,7 @@ pub(crate) async fn list(
     let responses = api.peers.get_each(&user.authorization, paths, here(&api, room, &page)).await;
     match responses.into_values().next() {
         Some(Ok(Some(page))) => Ok(Json(page)),
-        Some(Ok(None)) => {
-            Err(silent("the leader of its delay queue is changing, short of memory or has a damaged log; try again"))
-        }
+        Some(Ok(None)) => Err(silent("the leader of its delay queue is changing or has a damaged log; try again")),
         Some(Err(why)) => Err(silent(&format!("its leader {why}"))),
         None => Err(silent(&format!("its leader {}", PeerError::Down))),
     }

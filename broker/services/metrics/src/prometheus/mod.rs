@@ -128,6 +128,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
         links_up,
         commits,
         resources,
+        spilled,
         policy_file,
         certificates,
         scrub,
@@ -150,6 +151,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
     for (name, help, bytes) in [
         ("memory_used_bytes", "Resident memory, as measured for the memory alarm", resources.memory_used),
         ("memory_limit_bytes", "Resident memory above which publishers are blocked", resources.memory_limit),
+        ("memory_spilled_bytes", "Per-message state of backlogs that has moved to disk", spilled),
         ("disk_free_bytes", "Free space on the disk of the data directory", resources.disk_free),
         ("disk_free_limit_bytes", "Free space below which publishers are blocked", resources.disk_free_limit),
     ] {

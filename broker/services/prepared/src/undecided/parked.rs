@@ -1,11 +1,10 @@
 //! The messages for which the coordinator has no room. They stay unacknowledged, and only their tags and fingerprints
 //! are kept. They are returned to the queue in order, as many as fit, so each is delivered at most twice.
 
-use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 
 use rustc_hash::FxHashMap;
-use warren_ranges::PackedSet;
+use warren_ranges::{PackedList, PackedSet};
 
 use crate::message::Message;
 
@@ -29,7 +28,7 @@ impl Fingerprinter {
 #[derive(Debug, Default)]
 pub(super) struct Parked {
     /// Tag, fingerprint and size in bytes, oldest first.
-    waiting: VecDeque<(u64, Fingerprint, usize)>,
+    waiting: PackedList<(u64, Fingerprint, usize)>,
     fingerprints: PackedSet<Fingerprint>,
     /// The messages that had the id of an earlier one. That one may be decided and gone when they return.
     pub(super) ambiguous: PackedSet<Fingerprint>,
@@ -63,9 +62,6 @@ impl Parked {
     pub(super) fn give_back(&mut self) -> Option<u64> {
         let (tag, fingerprint, size) = self.waiting.pop_front()?;
         self.fingerprints.remove(fingerprint);
-        if self.waiting.capacity() > 4 * self.waiting.len() {
-            self.waiting.shrink_to(2 * self.waiting.len());
-        }
         for (count, bytes) in [self.returned.entry(fingerprint).or_default(), &mut self.expected] {
             (*count, *bytes) = (*count + 1, *bytes + size);
         }

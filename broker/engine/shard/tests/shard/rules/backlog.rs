@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_message::GroupKey;
 use warren_queue::MAX_DUE;
+use warren_ranges::{MemoryPages, Pager, spilled_bytes};
 
 use super::*;
 
@@ -14,7 +15,7 @@ const CACHE: usize = 256 << 10;
 
 /// A leader with a backlog that it has not cached.
 fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
-    let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, intake_window: 2_000, ..crate::settings() };
+    let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, ..crate::settings() };
     let (mut node, random) = (Node::with_settings(rules, settings), &mut StdRng::seed_from_u64(1));
     for _ in 0..count.div_ceil(PER_ENTRY) {
         let message = |_| {
@@ -161,93 +162,55 @@ fn deduplication_keys_are_freed_without_further_publishes() {
     assert_eq!(keys(&node), 0);
 }
 
-/// A new leader of a backlog, on a node that is short of memory.
-fn short_of_memory(rules: Rules, properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
-    let mut node = backlog(rules, MESSAGES, properties);
-    node.turn([Input::MemoryLow(true)]);
-    node.elect();
-    node.pass(3_000);
-    let status = node.status();
-    assert!(status.ready == MESSAGES as u64 && status.state.1.contains("short of memory"), "{status:?}");
-    assert!(node.passes() < 0.3, "{:.1} passes", node.passes());
-    node
-}
-
 #[test]
-fn a_backlog_that_exceeds_the_memory_drains_in_parts() {
-    let mixed = |random: &mut StdRng| if random.random() { expiring("3600000") } else { plain() };
-    let delivered = short_of_memory(Rules::default(), mixed).drain();
-    assert!(delivered.into_iter().eq((0..MESSAGES as u64).map(Offset)));
-
-    let mut node =
-        short_of_memory(Rules { max_priority: 9, ..Rules::default() }, |it| priority(it.random_range(0..10)));
-    node.drain();
-    assert_eq!((node.status().ready, node.status().state.1), (0, String::new()));
-}
-
-#[test]
-fn the_rest_of_a_backlog_is_loaded_when_memory_is_free() {
-    let mut numbers = 0..;
-    let last_first = |_: &mut StdRng| priority(u8::from(numbers.next() == Some(MESSAGES - 1)));
-    let mut node = short_of_memory(Rules { max_priority: 1, ..Rules::default() }, last_first);
-    node.turn([Input::MemoryLow(false)]);
-    node.pass(100);
-    assert_eq!(node.get().unwrap().0, Offset(MESSAGES as u64 - 1));
-}
-
-#[test]
-fn a_purge_includes_the_messages_that_are_not_loaded() {
-    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
-    node.turn([Input::Local(QUEUE, Local::Purge { connection: 1, channel: 1, request: 1 })]);
-    node.pass(3_000);
-    assert_eq!(node.live(), 0);
-    assert!(
-        matches!(node.heard[..], [ToChannel::Purged { messages, .. }] if messages == MESSAGES as u64),
-        "{:?}",
-        node.heard
-    );
-}
-
-#[test]
-fn held_messages_do_not_keep_the_others_from_loading() {
-    let mut node = short_of_memory(Rules::default(), |_| expiring("3600000"));
-    let key = node.key();
-    let heard = node.say(Local::Consume { spec: ConsumerSpec::new(key), cancel_on_failover: false });
-    let (mut held, mut last) = (0, offsets(&heard).len());
-    while last > 0 {
-        held += last;
-        last = offsets(&node.say(Local::Written(key, last as u32))).len();
+fn a_backlog_whose_state_is_on_disk_behaves_the_same() {
+    let everything = |random: &mut StdRng| {
+        let group = if random.random() { random.random_range(0..50) } else { random.random::<u32>() };
+        let key = random.random_range(0..20 * MESSAGES);
+        let headers = [("x-group-id", group.to_string()), ("x-deduplication-header", key.to_string())];
+        let expiration = random.random_range(4_000..40_000).to_string();
+        PropertiesBuilder {
+            headers: Some(FieldTable::from(headers.map(|(name, value)| (name, Value::text(value))))),
+            priority: Some(random.random_range(0..4)),
+            expiration: Some(expiration.into()),
+            ..Default::default()
+        }
+        .encode()
+    };
+    let run = |groups| {
+        let deduplicate = Some(Deduplicate { window: u64::MAX, values: u32::MAX });
+        let rules = Rules { deduplicate, releases_keys: true, format_3: true, format_4: true, ..Rules::default() };
+        let mut node =
+            backlog(Rules { max_priority: 3, max_bytes: Some(1 << 40), groups, ..rules }, MESSAGES, everything);
+        let (spilled, mut delivered) = (spilled_bytes(), Vec::new());
+        while let Some((offset, ..)) = node.get() {
+            node.say(Local::Settle(vec![offset], SettleReason::Acked));
+            node.pass(2);
+            delivered.push(offset);
+        }
+        node.pass(40_000);
+        assert_eq!((node.live(), spilled_bytes()), (0, 0));
+        (spilled, delivered, node.discarded())
+    };
+    let in_memory = [None, Some(GroupKey::Id)].map(run);
+    Pager::spill_on_this_thread(MemoryPages::default());
+    for (on_disk, in_memory) in [None, Some(GroupKey::Id)].map(run).into_iter().zip(in_memory) {
+        assert!(in_memory.0 == 0 && on_disk.0 > 50 * MESSAGES as u64, "{} bytes are on disk", on_disk.0);
+        assert!(on_disk.1.len() > 1_000 && (on_disk.1, on_disk.2) == (in_memory.1, in_memory.2));
     }
-    assert_eq!(held, MESSAGES);
 }
 
 #[test]
-fn a_consumer_keeps_the_messages_that_a_new_leader_would_load_last() {
-    let mut numbers = 0..;
-    let last_first = |_: &mut StdRng| priority(u8::from(numbers.next() >= Some(MESSAGES - 10)));
-    let mut node = backlog(Rules { max_priority: 1, ..Rules::default() }, MESSAGES, last_first);
-    let spec = ConsumerSpec { prefetch: 10, ..ConsumerSpec::new(node.key()) };
-    let held = offsets(&node.say(Local::Consume { spec, cancel_on_failover: false }));
-    node.turn([Input::MemoryLow(true)]);
-    node.elect();
-    node.pass(3_000);
-    assert_eq!(offsets(&node.heard), []);
-    let status = node.status();
-    assert!(status.state.1.contains("short of memory"), "{status:?}");
-    assert_eq!((status.ready, status.unacked), (MESSAGES as u64 - 10, 10));
-    node.say(Local::Settle(held, SettleReason::Acked));
-    node.pass(100);
-    assert_eq!(node.live(), MESSAGES as u64 - 10);
-}
-
-#[test]
-fn a_length_limit_drops_nothing_for_messages_that_are_not_loaded() {
-    let mut numbers = 0..;
-    let most_expire = |_: &mut StdRng| expiring(if numbers.next() < Some(5_000) { "3600000" } else { "10000" });
-    let mut node = short_of_memory(Rules::default(), most_expire);
-    node.pass(10_000);
-    node.rules.max_length = Some(MESSAGES as u64 - 1_000);
-    node.catalog();
+fn a_purge_includes_the_messages_that_the_leader_is_still_reading() {
+    let mut node = backlog(Rules::default(), MESSAGES, |_| plain());
+    node.rules.message_ttl = Some(3_600_000);
+    node.assign();
+    node.published += 1;
+    let messages = vec![(node.published, Message { properties: plain(), ..Message::default() })];
+    node.turn([Input::Local(QUEUE, Local::Publish { session: Session::new(ME, 1, 1, 0), messages })]);
+    node.turn([Input::Persisted(node.ticket)]);
+    node.heard.clear();
+    node.say(Local::Purge { connection: 1, channel: 1, request: 1 });
     node.pass(1_000);
-    assert_eq!(node.get().unwrap().0, Offset(0));
+    assert_eq!(node.live(), 0);
 }
