@@ -70,6 +70,14 @@ class Backlog:
             client.consume("backlog", 1_000)
             return client.take(size)
 
+    def check(self, numbers: Sequence[int], size: int) -> None:
+        """Raises an error unless the drain has delivered all messages in order."""
+        if len(set(numbers)) != size:
+            raise RuntimeError("messages are missing")
+        keys = map(self.order, numbers) if self.order else []
+        if late := [nth for nth, (a, b) in enumerate(itertools.pairwise(keys), 1) if a > b]:
+            raise RuntimeError(f"{len(late)} deliveries were overtaken, first at positions {late[:3]}")
+
 
 class Redelivered(Backlog):
     """A consumer takes all messages, and disconnects without acknowledging any."""
@@ -228,11 +236,7 @@ def run(backlog: Backlog, cluster: Cluster, size: int, watch: Watch) -> list[str
     backlog.wait()
     with loaded(node, watch, cpu, waits):
         numbers = backlog.drain(node, size)
-    if len(set(numbers)) != size:
-        raise RuntimeError("messages are missing")
-    keys = map(backlog.order, numbers) if backlog.order else []
-    if late := [nth for nth, (a, b) in enumerate(itertools.pairwise(keys), 1) if a > b]:
-        raise RuntimeError(f"{len(late)} deliveries were overtaken, first at positions {late[:3]}")
+    backlog.check(numbers, size)
     seconds = [f"{value:.2f} s" for value in (*cpu, restart, failover, max(waits))]
     return [*seconds[:2], f"{watch.most >> 20} MiB", *seconds[2:]]
 

@@ -25,6 +25,7 @@ queues)
     run scheduled.py
     run kept.py
     run full_disk.py
+    run spilling.py
     ;;
 failover)
     run -m unittest groups selective

@@ -182,6 +182,10 @@ impl<T: Element> Chunks<T> {
         }
         self.read_back(0);
         self.read_back(self.chunks.len() - 1);
+        // The remainder of a backlog must not keep the store in use.
+        if self.paging.as_ref().is_some_and(|paging| paging.account.fits_minimum(self.chunks.len())) {
+            (0..self.chunks.len()).for_each(|chunk| self.read_back(chunk));
+        }
         if self.chunks.len() <= 2 {
             self.paging = None;
         }

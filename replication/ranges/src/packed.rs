@@ -173,10 +173,30 @@ impl<T: Element + Ord> PackedSet<T> {
             elements.shrink_to(elements.len() + 4);
         }
         if !elements.is_empty() || self.len == 0 {
+            let cursor = self.merge_around(cursor);
             return self.normalize(cursor);
         }
         self.chunks.remove(cursor.chunk);
         if cursor.chunk < self.chunks.count() { cursor } else { self.search(|_| true) }
+    }
+
+    /// Merges the cursor's chunk with a neighbour if both fill at most half of a page. Returns the cursor's new place.
+    #[inline]
+    fn merge_around(&mut self, cursor: Cursor) -> Cursor {
+        let is_sparse = |lower: &usize| {
+            lower + 1 < self.chunks.count()
+                && self.chunks.len_of(*lower) + self.chunks.len_of(lower + 1) <= Chunk::<T>::CAPACITY / 2
+        };
+        let Some(lower) = cursor.chunk.checked_sub(1).filter(is_sparse).or(Some(cursor.chunk).filter(is_sparse)) else {
+            return cursor;
+        };
+        let skipped = if lower < cursor.chunk { self.chunks.len_of(lower) } else { 0 };
+        let upper = std::mem::take(self.chunks.load(lower + 1));
+        self.chunks.remove(lower + 1);
+        let elements = self.chunks.load(lower);
+        elements.reserve_exact(upper.len());
+        elements.extend(upper);
+        Cursor { chunk: lower, index: skipped + cursor.index }
     }
 }
 

@@ -112,6 +112,11 @@ impl Account {
         self.resident > pager.min_resident + allowance && pager.resident.load(Ordering::Relaxed) > pager.budget
     }
 
+    /// Whether a collection may keep this many pages in memory, whatever the budget.
+    pub(crate) fn fits_minimum(&self, pages: usize) -> bool {
+        pages <= self.pager.min_resident
+    }
+
     /// Moves a page with `len` elements to the store.
     pub(crate) fn spill(&mut self, page: &Page, len: usize) -> Option<Spilled> {
         let id = self.pager.store.write(page)?;
@@ -224,5 +229,14 @@ mod tests {
         assert_eq!(copy, scattered(2_000));
         drop((copy, small));
         assert_eq!((resident(), spilled_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn the_scattered_remainder_of_a_set_returns_to_memory() {
+        OF_THREAD.set(Some(Arc::new(Pager::new(MemoryPages::default(), 0))));
+        let mut set: PackedSet<u64> = (0..2_000).collect();
+        assert!(spilled_bytes() > 0);
+        (0..2_000).filter(|nth| nth % 100 != 0).for_each(|nth| _ = set.remove(nth));
+        assert_eq!((set.len(), spilled_bytes()), (20, 0));
     }
 }
