@@ -109,7 +109,7 @@ pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, 
     let data = data.as_ref();
     let rebuilds = rebuild::is_due(data);
     match try_open(data, options, rebuilds) {
-        // A compaction may have failed on deleted rows, and stopped the writes of this attempt.
+        // The damage may be confined to deleted rows.
         Err(error) if is_table_damage(&error) && !rebuilds => try_open(data, options, true),
         opened => opened,
     }
@@ -151,7 +151,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     let directory = data.join("segments");
     let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
     let identity = identity::establish(&db, data, &options.node, was_used)?;
-    [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family))?;
+    [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family, !rebuilds))?;
     let clean = identity::clean(&db)?;
     // The batches in the frames refer to the column family that a rebuild replaces.
     segments::replay(&directory, &db)?;
@@ -197,8 +197,13 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
 }
 
 /// Reads a whole column family. Damage outside the logs cannot be repaired entry by entry, so it is reported now.
-fn verify(db: &DB, family: &'static str) -> Result<(), StoreError> {
+///
+/// A scan skips the blocks that a range deletion covers, but a seek or a compaction would fail on them later. So the
+/// deleted rows are read too, unless a rebuild is about to drop them.
+fn verify(db: &DB, family: &'static str, with_deleted: bool) -> Result<(), StoreError> {
     let mut options = ReadOptions::default();
+    #[allow(deprecated, reason = "it is deprecated as an optimization, and nothing else reads those blocks")]
+    options.set_ignore_range_deletions(with_deleted);
     options.fill_cache(false);
     let mut iterator = db.raw_iterator_cf_opt(column(db, family)?, options);
     iterator.seek_to_first();

@@ -344,6 +344,14 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
         let table = tables.choose_weighted(random, |table| table.metadata().unwrap().len().min(200_000)).unwrap();
         edit(table, |bytes| *bytes.choose_mut(random).unwrap() ^= 1);
         let Ok(store) = warren_store::open(folder.path(), &Options::new("a")) else { continue };
+        for family in ["raft-log", "raft-state"].map(|name| store.rocksdb().cf_handle(name).unwrap()) {
+            let rows = store.rocksdb().iterator_cf(family, IteratorMode::End);
+            assert_eq!(rows.map(Result::ok).take_while(Option::is_some).count(), 50, "seed {seed}");
+            for index in 0..200u64 {
+                let from = IteratorMode::From(&index.to_be_bytes(), rocksdb::Direction::Reverse);
+                assert!(store.rocksdb().iterator_cf(family, from).next().transpose().is_ok(), "seed {seed}");
+            }
+        }
         let compacts = |store: &Database| {
             let (db, mut options) = (store.rocksdb(), CompactOptions::default());
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
@@ -352,7 +360,8 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
             }
             store.commit(&[checkpoint("c", 0)])
         };
-        rebuilt += usize::from(compacts(&store).is_err());
+        let is_replaced = !table.exists();
+        rebuilt += usize::from(compacts(&store).is_err() || is_replaced);
         drop(store);
         let store = start(folder.path());
         assert!(catalog(&store) == rows && damaged(&store, Q, small).len() < 40, "seed {seed}");
