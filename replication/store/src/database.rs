@@ -283,11 +283,11 @@ impl Database {
         self.found
     }
 
-    /// The sequence number up to which everything is on disk. Other nodes are told, so that they notice if
-    /// this disk is restored from a copy (§5.5).
+    /// A recent sequence number up to which everything is on disk, and whose loss a start would detect. Other nodes are
+    /// told, so that they notice if this disk is restored from a copy (§5.5).
     #[must_use]
     pub fn vouched(&self) -> u64 {
-        self.logs.vouched.lock().latest()
+        self.logs.vouched.lock().confirmed()
     }
 
     /// Checks that the database has everything that was vouched for, according to the file beside it

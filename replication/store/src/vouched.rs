@@ -6,7 +6,8 @@
 //!
 //! It lags by about [`INTERVAL`], so that it costs only one small fsync in that time. It does not
 //! help if the whole directory was restored from a copy. Other nodes notice that, since they are told
-//! the number too (§5.5).
+//! the number too (§5.5). They are never told more than the file holds: otherwise a node could overlook
+//! the loss of its last writes, and a node that knew of them would refuse to join it.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::StoreError;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The file. It contains the sequence number and its complement, 8 bytes each, big-endian.
 pub(crate) struct Vouched {
@@ -56,9 +57,9 @@ impl Vouched {
         self.sequence
     }
 
-    /// The number up to which everything is known to be on disk.
-    pub(crate) fn latest(&self) -> u64 {
-        self.latest
+    /// The number in the file, as far as this process has confirmed it. A rolled-back database has less.
+    pub(crate) fn confirmed(&self) -> u64 {
+        self.sequence.min(self.latest)
     }
 
     /// Notes that everything up to `sequence` is on disk, but writes the file at most once per

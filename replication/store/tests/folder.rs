@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
@@ -41,10 +42,10 @@ fn the_space_of_overwritten_entries_comes_back() {
     let entries = (1..=200).map(|index| (Index(index), Bytes::from_static(b"small"))).collect();
     let write = Write::Rewrite { entries, over: Some((Index(1), Index(200))) };
     store.commit(&[(QueueId(1), Some(write))]).unwrap();
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while tables() > 1 << 20 {
-        assert!(std::time::Instant::now() < deadline, "{} bytes of tables are left", tables());
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        assert!(Instant::now() < deadline, "{} bytes of tables are left", tables());
+        std::thread::sleep(Duration::from_millis(20));
     }
     // The store may be closed while that continues, and opened again immediately.
     let again = Write::Rewrite { entries: Vec::new(), over: Some((Index(1), Index(200))) };
@@ -191,11 +192,16 @@ fn what_others_are_told_is_never_more_than_what_a_crash_leaves() {
     let append = |index: u64| {
         let write = Write::Append { first: Index(index), entries: vec![Bytes::from_static(b"x")] };
         database.commit(&[(QueueId(1), Some(write))]).unwrap();
-        database.vouched()
+        database.rocksdb().latest_sequence_number()
     };
     append(1);
     copy(folder.path(), older.path());
-    let told = append(2);
+    let (written, deadline) = (append(2), Instant::now() + Duration::from_secs(60));
+    while database.vouched() < written {
+        assert!(Instant::now() < deadline, "the last write is not vouched for");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let told = database.vouched();
     // The directory as a kill at this moment would leave it.
     let killed = tempfile::tempdir().unwrap();
     copy(folder.path(), killed.path());
@@ -248,10 +254,10 @@ fn a_moment_stays_as_it_was_and_holds_up_writes_for_a_while() {
         [(QueueId(1), Some(Write::Append { first: Index(first), entries }))]
     };
     store.commit(&append(1)).unwrap();
-    let hold = std::time::Duration::from_millis(200);
+    let hold = Duration::from_millis(200);
     let mut writing = None;
     let moment = store.moment(hold, || {
-        let (begun, store, write) = (std::time::Instant::now(), Arc::clone(&store), append(2));
+        let (begun, store, write) = (Instant::now(), Arc::clone(&store), append(2));
         writing = Some(std::thread::spawn(move || {
             store.commit(&write).unwrap();
             begun.elapsed()

@@ -110,6 +110,18 @@ fn an_idle_store_vouches_for_its_last_writes() {
     let folder = tempfile::tempdir().unwrap();
     let store = start(folder.path());
     (1..=3).for_each(|index| store.commit(&append(Q, index, "entry".into())).unwrap());
-    let latest = store.vouched().to_be_bytes();
+    let latest = store.rocksdb().latest_sequence_number().to_be_bytes();
     eventually("vouched for", || fs::read(folder.path().join("vouched")).unwrap().starts_with(&latest));
+}
+
+/// §5.5: a node that has lost the end of its log must not depend on others to learn that.
+#[test]
+fn others_are_told_no_more_than_the_file_holds() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = start(folder.path());
+    for index in 1..=20 {
+        store.commit(&append(Q, index, "entry".into())).unwrap();
+        let (told, file) = (store.vouched(), fs::read(folder.path().join("vouched")).unwrap());
+        assert!(told > 0 && told.to_be_bytes()[..] <= file[..8], "{told}");
+    }
 }
