@@ -6,4 +6,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub mod cli;
 pub mod doctor;
 mod log_file;
+mod log_guard;
 pub mod telemetry;
+mod text;

@@ -22,6 +22,8 @@ use warren_config::{Console, Level, LogConfig, LogFormat};
 use warren_node::{LogLines, LogTap};
 
 use crate::log_file::LogFile;
+use crate::log_guard::{Guarded, Usage, report_dropped};
+use crate::text;
 
 /// Starts logging for the whole process, which is possible only once. Returns the lines that the
 /// node publishes as messages.
@@ -34,12 +36,14 @@ pub fn init(config: &LogConfig) -> io::Result<LogLines> {
         Console::Stdout => Some(BoxMakeWriter::new(io::stdout)),
         Console::Off => None,
     };
-    let mut layers = Vec::from_iter(console.map(|console| output(console, config.format, filter(config))));
+    let mut outputs = Vec::from_iter(console.map(|console| output(console, config.format, filter(config))));
     if let Some(path) = &config.file {
         let file = LogFile::open(path, config.rotate_size.get(), config.rotate_count)?;
         let filter = filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level)));
-        layers.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
+        outputs.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
     }
+    let (mut layers, usage): (Vec<_>, _) = outputs.into_iter().unzip();
+    report_dropped(usage)?;
     let (tap, lines) = LogTap::new();
     // Publishing lines causes logs below this level. If those were published as well, it would
     // never end.
@@ -48,11 +52,17 @@ pub fn init(config: &LogConfig) -> io::Result<LogLines> {
     Ok(lines)
 }
 
-fn output(writer: BoxMakeWriter, format: LogFormat, filter: Targets) -> Box<dyn Layer<Registry> + Send + Sync> {
+fn output(
+    output: BoxMakeWriter,
+    format: LogFormat,
+    filter: Targets,
+) -> (Box<dyn Layer<Registry> + Send + Sync>, Usage) {
+    let usage = Usage::default();
+    let writer = Guarded { output, format, usage: usage.clone() };
     let layer = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
     match format {
-        LogFormat::Text => layer.with_filter(filter).boxed(),
-        LogFormat::Json => layer.json().flatten_event(true).with_filter(filter).boxed(),
+        LogFormat::Text => (layer.with_filter(filter).boxed(), usage),
+        LogFormat::Json => (layer.json().flatten_event(true).with_filter(filter).boxed(), usage),
     }
 }
 
@@ -79,7 +89,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Messages {
                 let json = extensions.get::<FormattedFields<JsonFields>>().map(|fields| fields.as_str());
                 let _ = write!(line.fields, " {}: {}", span.name(), text.or(json).unwrap_or_default());
             }
-            format!("{time} [{level}] {}: {}{}\n", event.metadata().target(), line.text, line.fields)
+            format!("{time} [{level}] {}: {}\n", event.metadata().target(), text::line(&(line.text + &line.fields)))
         });
     }
 }

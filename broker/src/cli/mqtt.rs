@@ -129,12 +129,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Clients choose these texts, so control characters must not reach the terminal.
 fn cell(text: Option<String>) -> String {
-    text.map_or_else(|| "-".to_owned(), |text| text.replace(char::is_control, "\u{fffd}"))
+    text.unwrap_or_else(|| "-".to_owned())
 }
 
 fn session(row: MqttSession) -> [String; 6] {
     let expiry = row.session_expiry.map_or_else(|| "never".to_owned(), |seconds| format!("{seconds}s"));
-    [cell(Some(row.name)), row.user, cell(row.node), expiry, cell(row.will_topic), cell(row.queue)]
+    [row.name, row.user, cell(row.node), expiry, cell(row.will_topic), cell(row.queue)]
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::CliError;
+use crate::text;
 
 /// The output so far, if `--json` was given.
 static DOCUMENT: Mutex<Option<Document>> = Mutex::new(None);
@@ -52,7 +53,7 @@ pub(crate) fn say(text: &str) -> Result<(), CliError> {
         document.says.push(text.to_owned());
         return Ok(());
     }
-    write(text)
+    write(&text::lines(text))
 }
 
 /// Shows a value: as JSON to programs, and by `people` to people.
@@ -81,7 +82,7 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
 
 /// Writes a line to standard error. If that fails, there is nowhere to report it.
 pub(crate) fn complain(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(io::stderr().lock(), "{}", text::lines(text));
 }
 
 /// Writes rows under a header.
@@ -93,7 +94,7 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Like [`table`], for columns that are only known at run time.
-pub(crate) fn rows<R: Into<comfy_table::Row>>(
+pub(crate) fn rows<R: IntoIterator<Item = String>>(
     header: &[&str],
     rows: impl IntoIterator<Item = R>,
 ) -> Result<(), CliError> {
@@ -101,7 +102,8 @@ pub(crate) fn rows<R: Into<comfy_table::Row>>(
     table.load_style(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(header.iter().copied());
     for row in rows {
-        table.add_row(row);
+        // A line feed stays within its cell.
+        table.add_row(row.into_iter().map(|cell| text::lines(&cell).replace('\t', r"\t")));
     }
     say(&table.to_string())
 }

@@ -155,7 +155,7 @@ impl Table {
 
 /// Writes control characters in octal, so that a name cannot add columns or rows.
 fn escape(text: &str) -> String {
-    text.chars().map(|c| if c.is_ascii_control() { format!("\\{:03o}", u32::from(c)) } else { c.into() }).collect()
+    text.chars().map(|c| if c.is_control() { format!("\\{:03o}", u32::from(c)) } else { c.into() }).collect()
 }
 
 #[cfg(test)]
