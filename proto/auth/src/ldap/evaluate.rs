@@ -17,6 +17,11 @@ use super::variables::Variables;
 /// The maximum number of groups that the search for a nested group visits.
 const MAX_GROUPS: u16 = 2000;
 
+/// The filter that every entry matches.
+const ANY: &str = "(objectClass=*)";
+/// The maximum number of parts in which an attribute is read. Active Directory returns 1,500 values in each.
+const MAX_RANGES: usize = 100;
+
 type Truth = Result<Option<bool>, Error>;
 
 /// The context of a request's queries.
@@ -37,10 +42,8 @@ impl Evaluation<'_, '_> {
         Box::pin(async move {
             match condition {
                 Condition::Constant(constant) => Ok(Some(*constant)),
-                Condition::Exists(dn) => self.has_entry(dn, "(objectClass=*)").await,
-                Condition::InGroup { group, attribute } => {
-                    self.has_entry(group, &equality(attribute, self.variables.dn.unwrap_or_default())).await
-                }
+                Condition::Exists(dn) => Ok(self.read(dn, ANY).await?.map(|entry| entry.is_some())),
+                Condition::InGroup { group, attribute } => self.is_member(group, attribute).await,
                 Condition::InGroupNested { group, attribute, one_level } => {
                     self.is_nested_member(group, attribute, if *one_level { Scope::OneLevel } else { Scope::Subtree })
                         .await
@@ -88,15 +91,33 @@ impl Evaluation<'_, '_> {
         self.connection.search(self.bind.ok_or(Error::NoPassword)?, search).await
     }
 
-    async fn has_entry(&mut self, dn: &Template, filter: &str) -> Truth {
+    /// The DN of an entry as the server spells it, if the entry matches the filter. Undefined if the entry is missing.
+    async fn read(&mut self, dn: &Template, filter: &str) -> Result<Option<Option<String>>, Error> {
         // The empty DN names the server's root entry, which always exists.
         let Some(dn) = self.variables.dn(dn).filter(|dn| !dn.trim().is_empty()) else { return Ok(None) };
-        Ok(self.search(Search::for_names(&dn, Scope::Base, filter, 1)).await?.map(|entries| !entries.is_empty()))
+        let entries = self.search(Search::for_names(&dn, Scope::Base, filter, 1)).await?;
+        Ok(entries.map(|mut entries| entries.pop().map(|entry| entry.dn)))
+    }
+
+    /// Whether the directory knows the user by `user_dn`. A bind name such as `user@example.com` is in no group's members.
+    async fn knows_user(&mut self) -> Result<bool, Error> {
+        let Some(user) = self.variables.dn.filter(|dn| !dn.trim().is_empty()) else { return Ok(false) };
+        Ok(self.search(Search::for_names(user, Scope::Base, ANY, 1)).await?.is_some_and(|found| !found.is_empty()))
+    }
+
+    async fn is_member(&mut self, group: &Template, attribute: &str) -> Truth {
+        match self.read(group, &equality(attribute, self.variables.dn.unwrap_or_default())).await? {
+            Some(None) => Ok(self.knows_user().await?.then_some(false)),
+            found => Ok(found.map(|_| true)),
+        }
     }
 
     /// Walks from the user to the groups that contain it. Groups may form cycles.
     async fn is_nested_member(&mut self, group: &Template, attribute: &str, scope: Scope) -> Truth {
-        let (Some(wanted), Some(user)) = (self.variables.dn(group), self.variables.dn) else { return Ok(None) };
+        // DNs have many spellings, so only the server's own can be compared.
+        let (Some(Some(wanted)), Some(user)) = (self.read(group, ANY).await?, self.variables.dn) else {
+            return Ok(None);
+        };
         let (wanted, base) = (wanted.to_lowercase(), self.groups_base);
         let (mut pending, mut seen) = (vec![user.to_owned()], HashSet::new());
         while let Some(member) = pending.pop() {
@@ -112,10 +133,14 @@ impl Evaluation<'_, '_> {
                 return Err(Error::TooManyGroups);
             }
         }
-        Ok(Some(false))
+        // The walk cannot have found a group outside its scope.
+        let searched = self.search(Search::for_names(base, Scope::Base, ANY, 1)).await?;
+        let base = searched.and_then(|mut entries| entries.pop()).map(|entry| entry.dn.to_lowercase());
+        let is_in_scope = base.is_some_and(|base| is_below(&wanted, &base, scope));
+        Ok((is_in_scope && self.knows_user().await?).then_some(false))
     }
 
-    /// The values of an operand. A missing entry or attribute has none; a missing variable is undefined.
+    /// The values of an operand. A missing attribute has none; a missing entry or variable is undefined.
     async fn values(&mut self, operand: &Operand, is_pattern: bool) -> Result<Option<Vec<String>>, Error> {
         let (dn, name) = match operand {
             Operand::Text(text) if is_pattern => return Ok(self.variables.pattern(text).map(|text| vec![text])),
@@ -125,11 +150,48 @@ impl Evaluation<'_, '_> {
         let Some(dn) = self.variables.dn(dn) else { return Ok(None) };
         // As in RabbitMQ, the first entry of the subtree that has the attribute counts.
         let filter = &format!("({name}=*)");
-        let entries =
-            self.search(Search { base: &dn, scope: Scope::Subtree, filter, attribute: name, limit: 1 }).await?;
-        let attributes = entries.into_iter().flatten().take(1).flat_map(|entry| entry.attrs);
-        Ok(Some(attributes.filter(|(found, _)| found.eq_ignore_ascii_case(name)).flat_map(|(_, all)| all).collect()))
+        let search = Search { base: &dn, scope: Scope::Subtree, filter, attribute: name, limit: 1 };
+        let Some(mut entries) = self.search(search).await? else { return Ok(None) };
+        let mut values = Vec::new();
+        if entries.is_empty() {
+            return Ok(Some(values));
+        }
+        for _ in 0..MAX_RANGES {
+            let Some(mut entry) = entries.pop() else { break };
+            let Some((part, next)) = take_values(&mut entry, name) else { break };
+            values.extend(part);
+            let Some(next) = next else { return Ok(Some(values)) };
+            let attribute = &format!("{name};range={next}-*");
+            let rest = Search { base: &entry.dn, scope: Scope::Base, filter: ANY, attribute, limit: 1 };
+            entries = self.search(rest).await?.unwrap_or_default();
+        }
+        Ok(None)
     }
+}
+
+/// Whether a search below `base` covers an entry. Both DNs are spelled by the server.
+fn is_below(dn: &str, base: &str, scope: Scope) -> bool {
+    let names = if base.is_empty() { Some(dn) } else { dn.strip_suffix(base).and_then(|rest| rest.strip_suffix(',')) };
+    match scope {
+        Scope::OneLevel => names.is_some_and(|names| !names.replace(r"\\", "").replace(r"\,", "").contains(',')),
+        _ => names.is_some() || dn == base,
+    }
+}
+
+/// Takes the values of the one attribute that a search has requested, and returns the index of the next value if more
+/// follow. Active Directory names a part of a long attribute `NAME;range=FIRST-LAST`, where the last part ends with `*`.
+/// `None` if the server has returned no text for it.
+fn take_values(entry: &mut SearchEntry, name: &str) -> Option<(Vec<String>, Option<u64>)> {
+    let ranged = entry.attrs.keys().find(|found| found.to_lowercase().contains(";range="));
+    let named = || entry.attrs.keys().find(|found| found.eq_ignore_ascii_case(name));
+    // A server returns an alias, such as `surname`, under the attribute's main name.
+    let only = || entry.attrs.keys().next().filter(|_| entry.attrs.len() == 1);
+    let next = match ranged.and_then(|found| found.rsplit_once('-')) {
+        None | Some((_, "*")) => None,
+        Some((_, last)) => Some(last.parse::<u64>().ok()?.checked_add(1)?),
+    };
+    let found = ranged.or_else(named).or_else(only)?.clone();
+    Some((entry.attrs.remove(&found)?, next))
 }
 
 fn equality(attribute: &str, value: &str) -> String {
@@ -152,6 +214,28 @@ mod tests {
     use super::super::connection::Server;
     use super::*;
     use crate::request::{Question, ResourceKind};
+
+    #[test]
+    fn a_long_attribute_is_read_in_ranges() {
+        let take = |names: &[&str]| {
+            let attrs = names.iter().map(|name| ((*name).to_owned(), vec![(*name).to_owned()])).collect();
+            let mut entry = SearchEntry { dn: String::new(), attrs, bin_attrs: Default::default() };
+            take_values(&mut entry, "memberof").map(|(values, next)| (values.concat(), next))
+        };
+        assert_eq!(take(&["memberOf"]), Some(("memberOf".to_owned(), None)));
+        let (first, last) = ("memberOf;range=0-1499", "memberOf;Range=1500-*");
+        assert_eq!(take(&["memberOf", first]), Some((first.to_owned(), Some(1500))));
+        assert_eq!(take(&[last]), Some((last.to_owned(), None)));
+        assert_eq!((take(&[]), take(&["memberOf;range=0-x"])), (None, None));
+    }
+
+    #[test]
+    fn a_scope_covers_whole_names() {
+        let covered = |dn| [Scope::OneLevel, Scope::Subtree].map(|scope| is_below(dn, "ou=g,dc=x", scope));
+        assert_eq!(covered(r"cn=a\,b,ou=g,dc=x"), [true, true]);
+        assert_eq!(covered("cn=a,ou=b,ou=g,dc=x"), [false, true]);
+        assert_eq!(covered("cn=a,sou=g,dc=x"), [false, false]);
+    }
 
     #[tokio::test]
     async fn undefined_conditions_never_allow() {
