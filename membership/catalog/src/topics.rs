@@ -74,10 +74,19 @@ impl State {
 
     fn ordered_bindings(&self, vhost: &str, name: &str) -> impl Iterator<Item = (i64, QueueId, &Queue)> {
         let exchange = self.exchange(vhost, name).ok().filter(|exchange| exchange.kind == ExchangeKind::Direct);
-        exchange.into_iter().flat_map(|exchange| &exchange.bindings).filter_map(|binding| {
-            let Destination::Queue(id) = binding.destination else { return None };
-            Some((order(binding)?, id, self.queue(id).filter(|queue| queue.is_stream())?))
-        })
+        exchange.into_iter().flat_map(|exchange| &exchange.bindings).filter_map(|binding| self.ordered(binding))
+    }
+
+    fn ordered(&self, binding: &Binding) -> Option<(i64, QueueId, &Queue)> {
+        let Destination::Queue(id) = binding.destination else { return None };
+        Some((order(binding)?, id, self.queue(id).filter(|queue| queue.is_stream())?))
+    }
+
+    /// The stream that this binding makes a partition of the exchange's super stream, if it does.
+    #[must_use]
+    pub fn partition_bound_by(&self, vhost: &str, exchange: &str, binding: &Binding) -> Option<&Queue> {
+        self.exchange(vhost, exchange).ok().filter(|exchange| exchange.kind == ExchangeKind::Direct)?;
+        self.ordered(binding).map(|(_, _, queue)| queue)
     }
 
     /// The name of the super stream that this stream is a partition of. If there are several, the first by name.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use warren_catalog::topics::SuperStreamCommand;
-use warren_catalog::{Arguments, Command, DeclareQueue, Queue, Resource, Value, Verb};
+use warren_catalog::{Arguments, Binding, Command, DeclareQueue, Queue, Resource, Value, Verb};
 use warren_replication::types::{Assignment, NodeId, Process, QueueId};
 
 use super::{OperationError, Operations};
@@ -164,6 +164,17 @@ impl Operations<'_> {
     /// [`OperationError::AccessRefused`].
     pub fn check_topic(&self, topic: &Topic, verb: Verb) -> Result<(), OperationError> {
         topic.partitions.iter().try_for_each(|it| self.access.check(self.catalog, verb, &self.access.queue(&it.stream)))
+    }
+
+    /// A binding that makes a stream a partition changes two topics: the exchange's and the stream's own. Adding or
+    /// removing it needs the permission to configure both.
+    pub(super) fn check_partition_change(&self, exchange: &str, binding: &Binding) -> Result<(), OperationError> {
+        let Some(stream) = self.catalog.partition_bound_by(&self.access.vhost, exchange, binding) else {
+            return Ok(());
+        };
+        self.access.check(self.catalog, Verb::Configure, &self.access.exchange(exchange))?;
+        self.access.check(self.catalog, Verb::Configure, &stream.resource())?;
+        self.topic(exchange).map_or(Ok(()), |topic| self.check_topic(&topic, Verb::Configure))
     }
 
     /// Creates a stream if `partitions` is 1, and otherwise a super stream with the partitions `NAME-0`, `NAME-1` and

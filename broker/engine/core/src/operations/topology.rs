@@ -161,7 +161,11 @@ impl Operations<'_> {
         // If both ends are missing, RabbitMQ reports the source.
         let source = self.catalog.exchange(&bind.vhost, &bind.exchange)?;
         let binding = binding(&bind, destination?);
-        Ok((!source.bindings.contains(&binding)).then_some(Command::Bind(bind)))
+        if source.bindings.contains(&binding) {
+            return Ok(None);
+        }
+        self.check_partition_change(&bind.exchange, &binding)?;
+        Ok(Some(Command::Bind(bind)))
     }
 
     /// Removes a binding. It is no error if the binding, its source or its destination does not
@@ -179,7 +183,11 @@ impl Operations<'_> {
         let binding = binding(&bind, destination);
         let is_bound =
             self.catalog.exchange(&bind.vhost, &bind.exchange).is_ok_and(|it| it.bindings.contains(&binding));
-        Ok(is_bound.then_some(Command::Unbind(bind)))
+        if !is_bound {
+            return Ok(None);
+        }
+        self.check_partition_change(&bind.exchange, &binding)?;
+        Ok(Some(Command::Unbind(bind)))
     }
 
     /// The bindings that differ from `like` at most in their arguments. As in RabbitMQ, listing them needs no permission
