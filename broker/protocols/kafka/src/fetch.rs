@@ -68,13 +68,12 @@ pub(crate) async fn fetch(Call { session, .. }: Call, request: Request) -> Respo
         scratch: BytesMut::new(),
     };
     for wanted in &request.topics {
-        let topic =
-            session.topic_by_name_or_id(&wanted.topic, wanted.topic_id).map_err(|failure| {
-                match exchange::find(&session, &wanted.topic, wanted.topic_id) {
-                    Some(_) => Failure { code: ErrorCode::INVALID_TOPIC_EXCEPTION, ..failure },
-                    None => failure,
-                }
-            });
+        let topic = session.topic_by_name_or_id(&wanted.topic, wanted.topic_id).await.map_err(|failure| {
+            match exchange::find(&session, &wanted.topic, wanted.topic_id) {
+                Some(_) => Failure { code: ErrorCode::INVALID_TOPIC_EXCEPTION, ..failure },
+                None => failure,
+            }
+        });
         for partition in &wanted.partitions {
             // A negative offset is out of range, like one beyond the end.
             let next = u64::try_from(partition.fetch_offset).unwrap_or(i64::MAX as u64);

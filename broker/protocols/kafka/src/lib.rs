@@ -5,12 +5,14 @@
 //! - `metadata.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
 //! - `exchange.rs` routes records through exchanges
 //! - `coordinator/` serves groups and transactions
-//! - `admin/` manages topics and their configuration
+//! - `admin/` manages topics and their configuration; `audit.rs` logs the changes
 
 mod admin;
+mod audit;
 mod connection;
 mod coordinator;
 mod dispatch;
+mod distinct;
 mod error;
 mod exchange;
 mod fetch;

@@ -90,7 +90,7 @@ impl View<'_> {
         if let Some(exchange) = exchange::find(session, name, wanted.topic_id) {
             return self.describe_exchange(&exchange).await;
         }
-        let topic = match session.topic_by_name_or_id(name, wanted.topic_id) {
+        let topic = match session.topic_by_name_or_id(name, wanted.topic_id).await {
             Err(missing) if wanted.topic_id == Uuid::default() => self.create(name, missing).await?,
             found => found?,
         };
@@ -115,7 +115,7 @@ impl View<'_> {
         }
         let created =
             admin::create(session, &create_topics::Topic { name: name.to_owned(), ..Default::default() }, false).await;
-        session.topic(name).map_err(|missing| match created.err() {
+        session.topic(name).await.map_err(|missing| match created.err() {
             // A queue or an exchange has the name.
             Some(failure) if failure.code == ErrorCode::TOPIC_ALREADY_EXISTS => {
                 Failure { code: ErrorCode::INVALID_TOPIC_EXCEPTION, ..failure }

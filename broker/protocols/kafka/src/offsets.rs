@@ -7,7 +7,9 @@ use warren_kafka::batch::Batch;
 use warren_kafka::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 use warren_message::Format;
 
+use crate::audit::Audit;
 use crate::dispatch::Boxed;
+use crate::distinct::distinct_partitions;
 use crate::error::Failure;
 use crate::fetch::isolation;
 use crate::session::Call;
@@ -18,9 +20,10 @@ const NOT_FOUND: Found = (-1, -1);
 
 pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offsets::Request) -> list_offsets::Response {
     let mut response = list_offsets::Response::default();
-    for wanted in request.topics {
-        let (topic, mut searches) = (session.topic(&wanted.name), Vec::new());
-        for partition in wanted.partitions {
+    let named: Vec<_> = request.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect();
+    for (name, wanted) in distinct_partitions(named, |partition| partition.partition_index) {
+        let (topic, mut searches) = (session.topic(&name).await, Vec::new());
+        for partition in wanted {
             let stream = session.open(&topic, partition.partition_index, Verb::Read).await;
             let search = |stream| search(stream, partition.timestamp, isolation(request.isolation_level));
             searches.push((partition.partition_index, stream.map(search)));
@@ -37,7 +40,7 @@ pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offse
                 leader_epoch: -1,
             });
         }
-        response.topics.push(list_offsets::TopicResponse { name: wanted.name, partitions });
+        response.topics.push(list_offsets::TopicResponse { name, partitions });
     }
     response
 }
@@ -90,7 +93,7 @@ pub(crate) async fn offset_for_leader_epoch(
 ) -> offset_for_leader_epoch::Response {
     let mut response = offset_for_leader_epoch::Response::default();
     for wanted in request.topics {
-        let (topic, mut partitions) = (session.topic(&wanted.topic), Vec::new());
+        let (topic, mut partitions) = (session.topic(&wanted.topic).await, Vec::new());
         for offset_for_leader_epoch::Partition { partition, leader_epoch, .. } in wanted.partitions {
             let end = async { Ok(session.open(&topic, partition, Verb::Read).await?.bounds().await?.end) }.await;
             let error_code = retriable(&end);
@@ -111,16 +114,19 @@ pub(crate) async fn delete_records(
     Call { session, .. }: Call,
     request: delete_records::Request,
 ) -> delete_records::Response {
-    let mut response = delete_records::Response::default();
-    for wanted in request.topics {
-        let (topic, mut partitions) = (session.topic(&wanted.name), Vec::new());
-        for delete_records::Partition { partition_index, offset } in wanted.partitions {
+    let (mut response, mut audit) = (delete_records::Response::default(), Audit::new(&session, "DeleteRecords"));
+    let named: Vec<_> = request.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect();
+    for (name, wanted) in distinct_partitions(named, |partition| partition.partition_index) {
+        let (topic, mut partitions) = (session.topic(&name).await, Vec::new());
+        for delete_records::Partition { partition_index, offset } in wanted {
             let first =
                 async { truncate(&session.open(&topic, partition_index, Verb::Configure).await?, offset).await }.await;
             let (error_code, low_watermark) = (Failure::fields(&first).0, first.unwrap_or(-1));
+            let before = low_watermark.max(offset);
+            audit.record(format_args!("{name:.300} partition {partition_index} before offset {before}"), error_code);
             partitions.push(delete_records::PartitionResult { partition_index, low_watermark, error_code });
         }
-        response.topics.push(delete_records::TopicResult { name: wanted.name, partitions });
+        response.topics.push(delete_records::TopicResult { name, partitions });
     }
     response
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::task::coop::consume_budget;
 use warren_broker::operations::{Access, Operations, Topic};
 use warren_broker::ports::{Broker, Endpoint};
 use warren_catalog::{Command, Outcome, Owner, State, Verb};
@@ -63,8 +64,10 @@ impl Session {
         Operations { catalog, access: &self.access, owner: self.owner }
     }
 
-    /// Runs an operation as the connection's user. It is repeated if an authorization backend has to be asked.
+    /// Runs an operation as the connection's user. It is repeated if an authorization backend has to be asked. Like the
+    /// other lookups, it yields regularly, because the client chooses their number.
     pub(crate) async fn operate<T>(&self, operation: impl Fn(Operations<'_>) -> T) -> T {
+        consume_budget().await;
         self.access.principal().resolve(|| self.look_up(&operation)).await
     }
 
@@ -83,23 +86,26 @@ impl Session {
     }
 
     /// Finds a topic without checking permissions.
-    pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
+    pub(crate) async fn topic(&self, name: &str) -> Result<Topic, Failure> {
+        consume_budget().await;
         self.look_up(|ops| ops.topic(name)).ok_or_else(|| unknown_topic(name))
     }
 
     /// Finds a topic by its UUID without checking permissions.
-    pub(crate) fn topic_by_id(&self, uuid: Uuid) -> Result<Topic, Failure> {
+    pub(crate) async fn topic_by_id(&self, uuid: Uuid) -> Result<Topic, Failure> {
+        consume_budget().await;
         let topic = self.id_of(uuid).and_then(|id| self.look_up(|ops| ops.topic_by_id(id)));
         topic.ok_or_else(|| Failure::new(ErrorCode::UNKNOWN_TOPIC_ID, "no topic has this ID"))
     }
 
     /// Finds a topic in a request whose later versions have a UUID instead of the name.
-    pub(crate) fn topic_by_name_or_id(&self, name: &str, uuid: Uuid) -> Result<Topic, Failure> {
-        if uuid == Uuid::default() { self.topic(name) } else { self.topic_by_id(uuid) }
+    pub(crate) async fn topic_by_name_or_id(&self, name: &str, uuid: Uuid) -> Result<Topic, Failure> {
+        if uuid == Uuid::default() { self.topic(name).await } else { self.topic_by_id(uuid).await }
     }
 
     /// Opens one partition of the result of a lookup, if the user has this permission for it.
     pub(crate) async fn open(&self, topic: &Result<Topic, Failure>, index: i32, verb: Verb) -> Result<Stream, Failure> {
+        consume_budget().await;
         let topic = topic.as_ref().map_err(Failure::clone)?;
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index)).ok_or_else(|| {
             let message = format_args!("topic '{}' has no partition {index}", topic.name);

@@ -9,6 +9,8 @@ use warren_kafka::messages::{
 };
 
 use super::settings::{CLEANUP_POLICY, KEYS, Key, Kind, MAX_MESSAGE_BYTES, Settings, items};
+use crate::audit::Audit;
+use crate::distinct::distinct_by;
 use crate::error::Failure;
 use crate::session::{Call, Session, check_visible, unknown_topic};
 
@@ -66,7 +68,7 @@ fn describe_broker(session: &Session) -> Vec<Config> {
 async fn describe(session: &Session, resource: &describe_configs::Resource) -> Result<Vec<Config>, Failure> {
     match resource.resource_type {
         RESOURCE_TOPIC => {
-            let topic = session.topic(&resource.resource_name)?;
+            let topic = session.topic(&resource.resource_name).await?;
             session.operate(|ops| check_visible(ops, &topic)).await?;
             Ok(describe_topic(session, &Settings::of(&topic.partitions[0].arguments)))
         }
@@ -82,7 +84,7 @@ pub(crate) async fn describe_configs(
     request: describe_configs::Request,
 ) -> describe_configs::Response {
     let mut response = describe_configs::Response::default();
-    for resource in request.resources {
+    for resource in distinct_by(request.resources, |it| (it.resource_type, it.resource_name.clone())) {
         let result = describe(&session, &resource).await;
         let ((error_code, error_message), mut configs) = (Failure::fields(&result), result.unwrap_or_default());
         let describe_configs::Resource { resource_type, resource_name, configuration_keys } = resource;
@@ -109,13 +111,14 @@ async fn alter(
     session: &Session,
     (resource_type, resource_name): (i8, String),
     validate_only: bool,
+    audit: &mut Audit<'_>,
     change: impl Fn(Settings) -> Result<Settings, Failure>,
 ) -> alter_configs::ResourceResult {
     let result = async {
         if resource_type != RESOURCE_TOPIC {
             return Err(Failure::new(ErrorCode::INVALID_REQUEST, "only the configuration of topics can be changed"));
         }
-        let topic = session.topic(&resource_name)?;
+        let topic = session.topic(&resource_name).await?;
         change(Settings::of(&topic.partitions[0].arguments))?;
         // This asks the authorization backends, whose answers the update reuses.
         session.operate(|ops| ops.alter_topic(&topic, |_| ())).await?;
@@ -130,6 +133,9 @@ async fn alter(
         update(session.broker(), &session.access.user, subject, plan).await.map(drop)
     };
     let (error_code, error_message) = Failure::fields(&result.await);
+    if !validate_only {
+        audit.record(&resource_name, error_code);
+    }
     alter_configs::ResourceResult { error_code, error_message, resource_type, resource_name }
 }
 
@@ -137,10 +143,12 @@ pub(crate) async fn alter_configs(
     Call { session, .. }: Call,
     request: alter_configs::Request,
 ) -> alter_configs::Response {
-    let mut response = alter_configs::Response::default();
+    let (mut response, mut audit) = (alter_configs::Response::default(), Audit::new(&session, "AlterConfigs"));
     for alter_configs::Resource { resource_type, resource_name, configs } in request.resources {
         let replace = |_| Settings::parse(configs.iter().map(|config| (&*config.name, config.value.as_deref())));
-        response.responses.push(alter(&session, (resource_type, resource_name), request.validate_only, replace).await);
+        response
+            .responses
+            .push(alter(&session, (resource_type, resource_name), request.validate_only, &mut audit, replace).await);
     }
     response
 }
@@ -149,10 +157,13 @@ pub(crate) async fn incremental_alter_configs(
     Call { session, .. }: Call,
     request: incremental_alter_configs::Request,
 ) -> alter_configs::Response {
-    let mut response = alter_configs::Response::default();
+    let (mut response, mut audit) =
+        (alter_configs::Response::default(), Audit::new(&session, "IncrementalAlterConfigs"));
     for incremental_alter_configs::Resource { resource_type, resource_name, configs } in request.resources {
         let change = |settings| configs.iter().try_fold(settings, apply_operation);
-        response.responses.push(alter(&session, (resource_type, resource_name), request.validate_only, change).await);
+        response
+            .responses
+            .push(alter(&session, (resource_type, resource_name), request.validate_only, &mut audit, change).await);
     }
     response
 }

@@ -7,6 +7,7 @@ use warren_kafka::messages::{create_partitions, create_topics, delete_topics};
 
 use super::configs::describe_topic;
 use super::settings::Settings;
+use crate::audit::Audit;
 use crate::error::Failure;
 use crate::session::{Call, Session};
 
@@ -74,7 +75,7 @@ pub(crate) async fn create(
             }
             outcome => outcome?,
         };
-        let topic = session.topic(name)?;
+        let topic = session.topic(name).await?;
         result.topic_id = session.uuid(topic.id);
         result.replication_factor = topic.partitions[0].replicas().len() as i16;
     }
@@ -103,7 +104,7 @@ pub(crate) async fn create_partitions(
     Call { session, .. }: Call,
     request: create_partitions::Request,
 ) -> create_partitions::Response {
-    let mut response = create_partitions::Response::default();
+    let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(&session, "CreatePartitions"));
     for create_partitions::Topic { name, count, assignments } in request.topics {
         let result = async {
             if assignments.is_some_and(|assignments| !assignments.is_empty()) {
@@ -114,6 +115,9 @@ pub(crate) async fn create_partitions(
             if request.validate_only { Ok(()) } else { session.propose(command).await.map(drop) }
         };
         let (error_code, error_message) = Failure::fields(&result.await);
+        if !request.validate_only {
+            audit.record(&name, error_code);
+        }
         response.results.push(create_partitions::TopicResult { name, error_code, error_message });
     }
     response
@@ -123,17 +127,18 @@ pub(crate) async fn delete_topics(
     Call { session, .. }: Call,
     request: delete_topics::Request,
 ) -> delete_topics::Response {
-    let mut response = delete_topics::Response::default();
+    let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(&session, "DeleteTopics"));
     let named =
         request.topic_names.into_iter().map(|name| delete_topics::Topic { name: Some(name), ..Default::default() });
     for delete_topics::Topic { mut name, topic_id } in request.topics.into_iter().chain(named) {
         let result = async {
-            let topic = session.topic_by_name_or_id(name.as_deref().unwrap_or_default(), topic_id)?;
+            let topic = session.topic_by_name_or_id(name.as_deref().unwrap_or_default(), topic_id).await?;
             let command = session.operate(|ops| ops.delete_topic(&topic.name)).await?;
             name = Some(topic.name);
             session.propose(command).await
         };
         let (error_code, error_message) = Failure::fields(&result.await);
+        audit.record(name.as_deref().unwrap_or_default(), error_code);
         response.responses.push(delete_topics::TopicResult { name, topic_id, error_code, error_message });
     }
     response

@@ -1,7 +1,7 @@
 //! Lists, describes and deletes groups. A name that only has offsets is an empty classic group, also if another
 //! protocol has stored them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use warren_catalog::Verb;
 use warren_coordinator::group::{ConsumerGroup, Group, Partitions};
@@ -11,6 +11,8 @@ use warren_kafka::messages::{consumer_group_describe, delete_groups, describe_gr
 use super::code_of;
 use super::consumer::by_topic;
 use super::offsets::streams_with_offsets;
+use crate::audit::Audit;
+use crate::distinct::distinct;
 use crate::session::{Call, Session, check_visible};
 
 /// The bits of Kafka's ACL operations on a group: read and describe, and delete.
@@ -21,13 +23,6 @@ const CONSUMER_MEMBER: i8 = 1;
 
 async fn authorized_operations(session: &Session, group: &str) -> i32 {
     if session.may(Verb::Configure, group).await { READ | DELETE } else { READ }
-}
-
-/// Removes repeated IDs, so that a small request cannot ask for many copies of a large group.
-fn distinct(mut ids: Vec<String>) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    ids.retain(|id| seen.insert(id.clone()));
-    ids
 }
 
 pub(crate) async fn list_groups(Call { session, .. }: Call, request: list_groups::Request) -> list_groups::Response {
@@ -111,7 +106,8 @@ pub(crate) async fn describe_consumer_groups(
             let Some(Group::Consumer(state)) = session.group(&group_id, Verb::Read).await?.describe().await? else {
                 return Err(ErrorCode::GROUP_ID_NOT_FOUND);
             };
-            let topics: Vec<_> = state.topics().values().filter_map(|topic| session.topic(&topic.name).ok()).collect();
+            let topics: Vec<_> =
+                state.topics().values().filter_map(|topic| session.look_up(|ops| ops.topic(&topic.name))).collect();
             let checked = session.operate(|ops| topics.iter().try_for_each(|topic| check_visible(ops, topic))).await;
             checked.map_err(|failure| failure.code)?;
             let mut described = describe_consumer_group(&session, &state);
@@ -164,7 +160,7 @@ pub(crate) async fn delete_groups(
     Call { session, .. }: Call,
     request: delete_groups::Request,
 ) -> delete_groups::Response {
-    let mut response = delete_groups::Response::default();
+    let (mut response, mut audit) = (delete_groups::Response::default(), Audit::new(&session, "DeleteGroups"));
     for group_id in distinct(request.groups_names) {
         let deleted = async {
             let group = session.group(&group_id, Verb::Configure).await?;
@@ -176,6 +172,7 @@ pub(crate) async fn delete_groups(
             }
         };
         let error_code = code_of(&deleted.await);
+        audit.record(&group_id, error_code);
         response.results.push(delete_groups::GroupResult { group_id, error_code });
     }
     response

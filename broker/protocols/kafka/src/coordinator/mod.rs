@@ -70,7 +70,7 @@ impl Session {
 
     /// The streams of a topic's partitions, for each of which the user needs this permission.
     async fn streams_of(&self, topic: &str, indexes: Vec<i32>, verb: Verb) -> Vec<Result<QueueId, ErrorCode>> {
-        let (topic, mut streams) = (self.topic(topic), Vec::new());
+        let (topic, mut streams) = (self.topic(topic).await, Vec::new());
         for index in indexes {
             streams
                 .push(self.open(&topic, index, verb).await.map(|stream| stream.id()).map_err(|failure| failure.code));

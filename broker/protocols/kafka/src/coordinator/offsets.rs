@@ -11,6 +11,8 @@ use warren_kafka::messages::{offset_commit, offset_delete, offset_fetch};
 use warren_replication::types::QueueId;
 
 use super::code_of;
+use crate::audit::Audit;
+use crate::distinct::{distinct_by, distinct_partitions};
 use crate::session::{Call, Session};
 
 /// A partition's index with its stream.
@@ -92,7 +94,7 @@ pub(crate) async fn fetch(call: Call, request: offset_fetch::Request) -> offset_
     let offset_fetch::Request { group_id, topics, groups, require_stable } = request;
     if call.version >= 8 {
         let mut response = offset_fetch::Response::default();
-        for group in groups {
+        for group in distinct_by(groups, |group| group.group_id.clone()) {
             let found = fetch_group(&call.session, &group, require_stable).await;
             let (group_id, error_code) = (group.group_id, code_of(&found));
             response.groups.push(offset_fetch::GroupResult { group_id, error_code, topics: found.unwrap_or_default() });
@@ -137,9 +139,10 @@ async fn fetch_group(
         group.check_member(member_id, request.member_epoch).await?;
     }
     let mut wanted: Vec<(String, Vec<Resolved>)> = Vec::new();
-    for offset_fetch::Topic { name, partition_indexes } in request.topics.as_deref().unwrap_or_default() {
-        let streams = session.streams_of(name, partition_indexes.clone(), Verb::Read).await;
-        wanted.push((name.clone(), partition_indexes.iter().copied().zip(streams).collect()));
+    let named = request.topics.iter().flatten().map(|topic| (topic.name.clone(), topic.partition_indexes.clone()));
+    for (name, indexes) in distinct_partitions(named.collect::<Vec<_>>(), |index| *index) {
+        let streams = session.streams_of(&name, indexes.clone(), Verb::Read).await;
+        wanted.push((name, indexes.into_iter().zip(streams).collect()));
     }
     if request.topics.is_none() {
         for topic in session.readable().await.chunk_by(|a, b| a.topic == b.topic) {
@@ -195,5 +198,6 @@ pub(crate) async fn delete(Call { session, .. }: Call, request: offset_delete::R
         Ok(selection.finish(Ok(results)))
     };
     let deleted = deleted.await;
+    Audit::new(&session, "OffsetDelete").record(&request.group_id, code_of(&deleted));
     offset_delete::Response { error_code: code_of(&deleted), topics: deleted.unwrap_or_default(), throttle_time_ms: 0 }
 }
