@@ -30,12 +30,13 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// The endpoints of the live nodes that have this listener, ordered by node.
+/// The endpoints of the live nodes that accept clients on this listener, ordered by node.
 pub(crate) fn of(core: &Core, listener: &str) -> Vec<Endpoint> {
     let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();
     let (live, state) = (core.liveness.live_list(), core.catalog.state());
     let endpoint = |node: &warren_catalog::Node| {
-        let seen = roster.get(&node.process).filter(|_| live.contains(&node.process))?;
+        let seen =
+            roster.get(&node.process).filter(|seen| live.contains(&node.process) && !seen.record.in_maintenance)?;
         let Advertised { host, port, .. } = seen.record.listeners.iter().find(|it| it.listener == listener)?.clone();
         Some(Endpoint { node: node.id(), zone: node.addresses.zone.clone(), host, port })
     };

@@ -65,6 +65,9 @@ pub(crate) struct Record {
     pub(crate) http: String,
     #[serde(default)]
     pub(crate) listeners: Vec<crate::Advertised>,
+    /// It rejects clients, so its listeners must not be advertised.
+    #[serde(default)]
+    pub(crate) in_maintenance: bool,
     /// The cluster that its data directory belongs to, if any yet.
     pub(crate) cluster: Option<u64>,
     /// It is stopping on purpose, and no longer counts as alive.

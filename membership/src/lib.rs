@@ -332,6 +332,13 @@ impl Membership {
         endpoints::of(&self.inner.core, listener)
     }
 
+    /// Withdraws this node from [`Self::endpoints`] on all nodes, or lists it again.
+    pub async fn set_maintenance(&self, in_maintenance: bool) {
+        if let Some(gossip) = self.inner.core.gossip() {
+            gossip.amend(|record| record.in_maintenance = in_maintenance).await;
+        }
+    }
+
     /// Looks for other nodes in DNS and at their membership ports. This may take a few seconds.
     pub async fn discover(&self) -> Discovery {
         discovery::discover(&self.inner.core).await

@@ -151,6 +151,7 @@ fn record(core: &Core) -> Record {
         http: core.config.http_address.clone(),
         listeners: core.config.listeners.clone(),
         cluster: core.peers.cluster().map(|cluster| cluster.0),
+        in_maintenance: false,
         leaving: false,
         in_doubt: core.peers.cluster().is_some(),
         found: Some(core.database.found()),

@@ -294,6 +294,10 @@ impl Cluster for Node {
         Box::pin(self.membership.weights())
     }
 
+    fn announce_maintenance(&self, on: bool) -> BoxFuture<'_, ()> {
+        Box::pin(self.membership.set_maintenance(on))
+    }
+
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         // A lease that was asked for later than now counts only when all that is agreed on by now is
         // applied here (§6.7).

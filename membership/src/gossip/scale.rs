@@ -50,6 +50,7 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         http: at.to_string(),
         listeners: Vec::new(),
         cluster: Some(u64::MAX),
+        in_maintenance: false,
         leaving: false,
         in_doubt: false,
         found: Some(1 << 30),

@@ -45,6 +45,9 @@ pub trait Cluster: Broker {
     /// The size and traffic of all queues, as their leaders last reported them.
     fn weights(&self) -> BoxFuture<'_, Weights>;
 
+    /// Stops or resumes naming this node to the clients of other nodes.
+    fn announce_maintenance(&self, on: bool) -> BoxFuture<'_, ()>;
+
     /// The node's current counters and gauges.
     fn stats(&self) -> NodeStats;
 

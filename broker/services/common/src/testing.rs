@@ -257,6 +257,10 @@ impl Cluster for FakeCluster {
         Box::pin(std::future::ready(Weights::default()))
     }
 
+    fn announce_maintenance(&self, _: bool) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }

@@ -27,6 +27,7 @@ pub(super) async fn begin(api: &Api, data: &Path) -> Result<(), ApiError> {
         created.map_err(|error| marker_error(data, &error))?;
         set_drained(api, true).await?;
     }
+    api.cluster.announce_maintenance(true).await;
     api.clients.set_maintenance(true);
     Ok(())
 }
@@ -34,6 +35,7 @@ pub(super) async fn begin(api: &Api, data: &Path) -> Result<(), ApiError> {
 pub(super) async fn end(api: &Api, data: &Path) -> Result<(), ApiError> {
     set_drained(api, false).await?;
     api.clients.set_maintenance(false);
+    api.cluster.announce_maintenance(false).await;
     match std::fs::remove_file(data.join(MARKER)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(marker_error(data, &error)),
         _ => Ok(()),
