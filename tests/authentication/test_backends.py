@@ -177,6 +177,17 @@ class Rechecked(unittest.TestCase):
             connection.channel().queue_declare("moves-to", durable=True)
         eventually("running again", lambda: '"running"' in link())
 
+    def test_revocation_ends_an_idle_consumer(self):
+        with client(self.first, "bob").connect() as connection:
+            channel = connection.channel()
+            channel.queue_declare("watched", durable=True)
+            channel.basic_consume("watched", lambda *_: None)
+            self.directory.replace(MEMBERS | {"writers": ["alice"]})
+            try:
+                eventually("ended", lambda: connection.process_data_events(0.1) or channel.is_closed)
+            finally:
+                self.directory.replace(MEMBERS)
+
     def test_an_outage_refuses_directory_users_only(self):
         failures = metric(self.first, "failures", "ldap")
         with client(self.first, "alice").connect() as connection, self.directory.frozen():
@@ -188,6 +199,27 @@ class Rechecked(unittest.TestCase):
         self.assertGreater(metric(self.first, "failures", "ldap"), failures)
         self.assertIn("authentication backend failed", log(self.first))
         eventually("recovered", lambda: client(self.first, "alice").opens() == "ok")
+
+
+class Negated(unittest.TestCase):
+    def test_only_a_known_answer_is_negated(self):
+        """Each virtual host excludes the users of one query. bob is in `staff` through `team`, and carol is not."""
+        queries = {
+            "spelled": "in-group-nested = 'CN=Staff, OU=groups, DC=example, DC=com'",
+            "alias": "equals = [{ dn = '${user_dn}', attribute = 'surname' }, 'bob']",
+            "missing": f"in-group-nested = 'cn=missing,{GROUPS}'",
+            "outside": f"in-group-nested = '{READER}'",
+            "entry": f"equals = [{{ dn = 'cn=missing,{GROUPS}', attribute = 'cn' }}, '${{username}}']",
+        }
+        cases = ", ".join(f"{{ vhost = '{name}', then = {{ not = {{ {query} }} }} }}" for name, query in queries.items())
+        with tempfile.TemporaryDirectory() as folder, Directory(pathlib.Path(folder)) as directory, Cluster(
+                None, 1, None, "auth.backends=['internal', 'ldap']", f"auth-ldap.servers=['{directory.url}']", USER_DN,
+                f"auth-ldap.group-lookup-base='{GROUPS}'", f"auth-ldap.vhost-access={{ for = [{cases}] }}") as cluster:
+            for vhost in queries:
+                client(cluster.nodes[0], "guest").put(f"vhosts/{vhost}")
+            admitted = {user: [vhost for vhost in queries if client(cluster.nodes[0], user).opens(vhost) == "ok"]
+                        for user in ("bob", "carol")}
+        self.assertEqual(admitted, {"bob": [], "carol": ["spelled", "alias"]})
 
 
 class Cached(unittest.TestCase):

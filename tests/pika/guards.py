@@ -103,6 +103,25 @@ class Guards(unittest.TestCase):
                 connection.process_data_events(0.1)
         self.assertEqual(gone.exception.reply_text, "CONNECTION_FORCED - user 'bob' is deleted")
 
+    def test_a_revoked_consumer_ends_before_its_next_delivery(self):
+        self.one.warren("user", "add", "eve", "eve")
+        owner = self.connect(self.one).channel()
+        owner.confirm_delivery()
+        for kind, auto_ack in ("classic", False), ("classic", True), ("stream", False):
+            queue = f"revoked-{kind}-{auto_ack}"
+            owner.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
+            self.one.warren("permissions", "set", "eve")
+            channel = self.connect(self.two, credentials=pika.PlainCredentials("eve", "eve")).channel()
+            channel.basic_qos(prefetch_count=10)
+            deliveries = channel.consume(queue, auto_ack=auto_ack, inactivity_timeout=0.1)
+            self.assertIsNone(next(deliveries)[2])
+            self.one.warren("permissions", "set", "eve", ".*", ".*", "^other$")
+            owner.basic_publish("", queue, b"secret")
+            with self.assertRaisesRegex(ChannelClosedByBroker, f"access to queue '{queue}'"):
+                eventually("closed", lambda deliveries=deliveries: self.assertIsNone(next(deliveries)[2]))
+            if kind == "classic":
+                self.assertEqual(eventually("returned", lambda queue=queue: owner.basic_get(queue, True)[2]), b"secret")
+
     def test_queues_go_with_the_connections_of_a_node_that_dies(self):
         channel = self.connect(self.one).channel()
         channel.queue_declare("goes-with-its-consumer", durable=True, auto_delete=True)

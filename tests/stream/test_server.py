@@ -104,6 +104,18 @@ class Server(unittest.TestCase):
         self.assertEqual(client.receive("publish_error").unpack("BIQH"), (0, 1, 3, ACCESS_REFUSED))
         self.assertEqual(client.receive("metadata_update").unpack("H"), 6)
 
+    def test_a_revoked_permission_ends_the_subscription(self):
+        publisher = self.publisher("private")
+        self.broker.add_user("former", ".*")
+        client = self.broker.connect(user="former", password="former")
+        self.assertEqual(client.subscribe(0, "private"), OK)
+        publisher.publish(0, [(0, entry(b"before"))])
+        client.receive("deliver")
+        self.broker.add_user("former", "^$")
+        publisher.publish(0, [(1, entry(b"after"))])
+        self.assertEqual(client.receive("metadata_update").unpack("H"), 6)
+        self.assertFalse(client.has("deliver"))
+
     def test_the_connection_limit_of_a_user_applies(self):
         self.broker.add_user("few", ".*")
         self.broker.http("PUT", "/api/user-limits/few/max-connections", {"value": 1})

@@ -12,7 +12,7 @@ use warren_broker::alarm::{self, Blocked};
 use warren_broker::operations::{Access, OperationError};
 use warren_message::Message;
 
-use crate::channel::{Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
+use crate::channel::{Batch, Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
 use crate::clients::Clients;
 use crate::context::{Answer, Context};
 use crate::error::ChannelError;
@@ -118,8 +118,8 @@ impl RequestChannel {
         self.publish_all(&[publish]).await
     }
 
-    /// Publishes messages in order and waits for all confirms. The worst outcome is returned. After an error, some of
-    /// the messages may have been published.
+    /// Publishes messages in order and waits for all confirms. The worst outcome is returned. If one message is
+    /// refused, none is published.
     ///
     /// # Errors
     /// See [`Self::publish`].
@@ -127,16 +127,8 @@ impl RequestChannel {
         publishes.iter().try_for_each(|publish| self.check_size(publish)).map_err(ChannelError::from)?;
         alarm::check(self.context.broker())?;
         self.channel.enable_confirms()?;
-        // If a backend has to authorize a publish first, the operation is repeated from that publish.
-        let mut rest = publishes;
-        let publish_rest = |channel: &mut Channel, context: &mut Context, results: &mut Results| {
-            while let Some((publish, others)) = rest.split_first() {
-                channel.publish(context, results, publish.clone())?;
-                rest = others;
-            }
-            Ok(())
-        };
-        let results = self.run(publish_rest).await?;
+        let mut batch = Batch::new(publishes);
+        let results = self.run(|channel, context, results| channel.publish_batch(context, results, &mut batch)).await?;
         Ok(match results {
             Results { is_rejected: true, .. } => Published::Rejected,
             Results { is_returned: true, .. } => Published::Returned,

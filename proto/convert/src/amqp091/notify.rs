@@ -1,7 +1,7 @@
 //! The headers by which a publisher requests notifications about its message.
 
 use bytes::Bytes;
-use warren_amqp::{FieldTable, Value};
+use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value, encoded_header};
 
 use super::delay;
 
@@ -41,6 +41,15 @@ pub fn read(headers: &FieldTable) -> Result<Option<Request>, &'static str> {
 #[must_use]
 pub fn is_one(header: &[u8]) -> bool {
     header == HEADER.as_bytes() || header == CHECK_AFTER.as_bytes()
+}
+
+/// Removes a request from encoded properties.
+pub fn remove(properties: &mut Bytes) {
+    let Some(parsed) = encoded_header(properties, HEADER).and_then(|_| Properties::parse(properties).ok()) else {
+        return;
+    };
+    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| !is_one(name)).collect());
+    *properties = PropertiesBuilder { headers, ..parsed.to_builder() }.encode();
 }
 
 #[cfg(test)]

@@ -46,6 +46,8 @@ pub(super) struct Consumer {
     pub(super) prefetch: u32,
     /// The queue's identity among sites, if the consumer asked for the origins of its messages.
     pub(super) link: Option<ForLink>,
+    /// The renewal of the connection's routes at which the permission was last checked.
+    pub(super) authorized_at: u64,
     exclusive: bool,
     arguments: FieldTable,
 }
@@ -138,9 +140,21 @@ impl Channel {
         };
         self.queues.insert(queue, true, |queue| ctx.queue_exists(queue));
         self.consumer_tags.insert(tag.clone(), number);
+        let authorized_at = ctx.routes.renewals();
         self.consumers.insert(
             number,
-            Consumer { tag, queue, queue_name, no_ack, is_browser, prefetch, link, exclusive, arguments },
+            Consumer {
+                tag,
+                queue,
+                queue_name,
+                no_ack,
+                is_browser,
+                prefetch,
+                link,
+                authorized_at,
+                exclusive,
+                arguments,
+            },
         );
         if !no_ack {
             self.start_timing(ctx, queue, Some((number, consumer_timeout::of_arguments(&parsed))));
@@ -227,7 +241,7 @@ impl Channel {
     }
 
     /// Requeues a consumer's parked messages. Returns whether there were any.
-    fn requeue_parked(&mut self, ctx: &mut Context, consumer: u64) -> bool {
+    pub(super) fn requeue_parked(&mut self, ctx: &mut Context, consumer: u64) -> bool {
         let before = self.parked.len();
         let is_browser = self.consumers.get(&consumer).is_some_and(|consumer| consumer.is_browser);
         self.parked.retain(|parked| {

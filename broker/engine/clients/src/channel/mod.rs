@@ -21,6 +21,7 @@ mod mqtt;
 mod positions;
 mod prefetch;
 mod publish;
+mod revocation;
 mod schedule_commands;
 mod settle;
 mod shared_transaction;
@@ -57,6 +58,7 @@ use deliver::Arrival;
 use direct_reply::Requester;
 pub use mqtt::MqttPublish;
 pub use positions::{PositionAnswer, PositionRequest};
+pub(crate) use publish::Batch;
 pub use publish::Publish;
 use schedule_commands::ScheduleCommands;
 pub use settle::Disposition;
@@ -245,11 +247,18 @@ impl Channel {
     /// Handles an event from a queue.
     ///
     /// # Errors
-    /// The current operation has failed.
+    /// The current operation has failed, or a consumer has lost its permission.
     pub fn on_event(&mut self, ctx: &mut Context, sink: &mut impl Sink, event: QueueEvent) -> Result<(), ChannelError> {
         if let Some(barrier) = self.pending.as_mut().and_then(Pending::barrier) {
             barrier.on_event(ctx, self.number, &event);
         }
+        // The messages of a consumer that this removes are requeued below.
+        let permitted = match &event {
+            ToChannel::Deliver { consumer, .. } | ToChannel::Read { consumer, .. } => {
+                self.check_permission(ctx, *consumer)
+            }
+            _ => Ok(()),
+        };
         match event {
             ToChannel::Confirmed(queue, confirms) => {
                 confirms.iter().for_each(|confirm| self.on_publish_answer(ctx, queue, &[confirm.range()], true));
@@ -299,6 +308,7 @@ impl Channel {
                 self.on_queue_deleted(ctx, sink, request)?;
             }
         }
+        permitted?;
         self.finish_drain(sink);
         self.poll_barrier(ctx, sink)
     }

@@ -61,6 +61,18 @@ impl Routed {
     }
 }
 
+/// Messages of which either all or none are published. It keeps their routes while a backend is asked about the others.
+pub(crate) struct Batch<'a> {
+    routed: Vec<Routed>,
+    rest: &'a [Publish],
+}
+
+impl<'a> Batch<'a> {
+    pub(crate) const fn new(publishes: &'a [Publish]) -> Self {
+        Self { routed: Vec::new(), rest: publishes }
+    }
+}
+
 impl Channel {
     /// Confirms all later publishes, which are numbered from 1. Repeating the call has no effect.
     ///
@@ -89,6 +101,20 @@ impl Channel {
             _ => self.route(ctx, publish, None)?,
         };
         self.submit(ctx, sink, routed)
+    }
+
+    /// Like [`Self::publish`], but sends no message before all are authorized and routed.
+    pub(crate) fn publish_batch(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), ChannelError> {
+        while let Some((publish, rest)) = batch.rest.split_first() {
+            batch.routed.push(self.route(ctx, publish.clone(), None)?);
+            (batch.rest, self.authorization_waits) = (rest, 0);
+        }
+        batch.routed.drain(..).try_for_each(|routed| self.submit(ctx, sink, routed))
     }
 
     #[inline]

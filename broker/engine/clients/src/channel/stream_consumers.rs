@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use rustc_hash::FxHashMap;
 use warren_amqp::with_long_header;
+use warren_convert::amqp091::{mark, notify};
 use warren_convert::{batch, select};
 use warren_message::{Malformed, Message};
 use warren_queue_messages::ReadFrom;
@@ -180,7 +181,12 @@ impl Channel {
                 ctx.batch.credit(queue, key);
                 continue;
             };
+            // Kafka and stream clients append without a check of their headers, which a link would publish with its rights.
+            let is_unchecked = ctx.access.is_link() && !mark::is_set(&message.properties);
             self.prepare(&mut message, None);
+            if is_unchecked {
+                notify::remove(&mut message.properties);
+            }
             let value = i64::try_from(offset.0).unwrap_or(i64::MAX);
             // This cannot fail, because malformed properties are rejected when a message is published.
             if !self.delivers_amqp10

@@ -31,11 +31,12 @@ pub(super) struct Timeouts {
 }
 
 impl Channel {
-    /// Checks the consumer timeouts and the queue timeout.
+    /// Checks the consumers' permissions and timeouts, and the queue timeout.
     ///
     /// # Errors
-    /// [`ChannelError::ConsumerTimeout`] or [`ChannelError::QueueTimeout`].
+    /// A consumer has lost its permission, [`ChannelError::ConsumerTimeout`] or [`ChannelError::QueueTimeout`].
     pub fn check_timeouts(&mut self, ctx: &mut Context, now: Instant) -> Result<(), ChannelError> {
+        self.check_permissions(ctx)?;
         self.check_deliveries(ctx, now)?;
         self.check_position_request(ctx, now)?;
         self.check_request(ctx, now)
@@ -111,7 +112,13 @@ impl Channel {
 
 fn schedule_check(ctx: &mut Context, timeout: Duration) {
     if !timeout.is_zero() && timeout != ctx.settings().consumer_timeout {
-        let at = Instant::now() + (timeout / CHECKS_PER_TIMEOUT).clamp(MIN_INTERVAL, MAX_INTERVAL);
-        ctx.next_timeout_check = Some(ctx.next_timeout_check.map_or(at, |next| next.min(at)));
+        ctx.check_timeouts_within((timeout / CHECKS_PER_TIMEOUT).clamp(MIN_INTERVAL, MAX_INTERVAL));
+    }
+}
+
+impl Context {
+    pub(super) fn check_timeouts_within(&mut self, delay: Duration) {
+        let at = Instant::now() + delay;
+        self.next_timeout_check = Some(self.next_timeout_check.map_or(at, |next| next.min(at)));
     }
 }

@@ -19,15 +19,12 @@ pub(super) struct Alarm {
     reason: Option<Arc<str>>,
     is_notified: bool,
     pub(super) is_publisher: bool,
-    /// The client has disconnected. Its remaining input is read despite the alarm, because the socket buffer bounds it
-    /// and the connection cannot be freed otherwise.
-    pub(super) is_disconnected: bool,
 }
 
 impl Alarm {
     pub(super) fn new(source: watch::Receiver<Option<Arc<str>>>) -> Self {
         let reason = source.borrow().clone();
-        Self { source, reason, is_notified: false, is_publisher: false, is_disconnected: false }
+        Self { source, reason, is_notified: false, is_publisher: false }
     }
 
     pub(super) fn refresh(&mut self) {
@@ -41,7 +38,7 @@ impl Alarm {
 
     #[inline]
     pub(super) fn is_active(&self) -> bool {
-        self.reason.is_some() && !self.is_disconnected
+        self.reason.is_some()
     }
 
     #[inline]

@@ -25,7 +25,6 @@ use warren_broker::mqtt::Pause;
 use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents, next_queue_events};
 use crate::mailbox::{self, Request};
-use crate::net::ReadHalf;
 use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
 use alarm::Alarm;
 pub use alarm::AlarmNotice;
@@ -39,6 +38,9 @@ pub use token::RenewalError;
 const MAX_TICK: Duration = Duration::from_secs(30);
 /// How often to check whether a blocked client has disconnected.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The reason to log for a client that is found disconnected after an [`Event::Probe`].
+pub const LEFT_WHILE_BLOCKED: &str = "client disconnected during a resource alarm; its blocked publishes are discarded";
 
 /// A connection to a virtual host.
 pub struct Connection {
@@ -69,7 +71,8 @@ pub enum Event {
     DirectReply(DirectReply),
     /// An alarm was raised or cleared, or reading may resume. Send the [`Connection::take_alarm_notice`], and process buffered input.
     Alarm,
-    /// Call [`Connection::probe`], and process buffered input.
+    /// An alarm blocks the connection. If the client has disconnected, end the connection without reading its remaining
+    /// input, so that short connections cannot pass the alarm.
     Probe,
     /// The token from [`Connection::renew_token`] was verified. Process buffered input if it was accepted.
     TokenRenewed(Result<(), RenewalError>),
@@ -247,11 +250,6 @@ impl Connection {
     /// Takes the notification about an alarm that the client is due, if any. Call it at the end of each turn.
     pub fn take_alarm_notice(&mut self) -> Option<AlarmNotice> {
         self.alarm.take_notice()
-    }
-
-    /// Checks whether a blocked client has disconnected. If so, its remaining input is no longer blocked.
-    pub fn probe(&mut self, reader: &dyn ReadHalf) {
-        self.alarm.is_disconnected = reader.is_disconnected();
     }
 
     /// Begins a turn that has read this many bytes.

@@ -52,6 +52,10 @@ impl Stream {
                 }
                 _ => {}
             }
+            // The permission may have been revoked while the fetch waited.
+            if !wait.is_zero() && !fetched.messages.is_empty() {
+                stream.check(Verb::Read)?;
+            }
             let delivered = fetched.messages.iter().map(|stored| stored.message.span()).sum();
             stream.0.streams.count(Counters { delivered, delivered_no_ack: delivered, ..Counters::default() });
             Ok(fetched)

@@ -89,7 +89,9 @@ impl Routes {
     }
 
     /// Changes whenever routes or permissions may have changed. What was checked before counts no more.
-    pub(super) fn renewals(&self) -> u64 {
+    #[inline]
+    #[must_use]
+    pub fn renewals(&self) -> u64 {
         self.renewals
     }
 

@@ -21,7 +21,7 @@ use warren_broker::mqtt::Subscriber;
 use warren_buffer::WriteBuffer;
 use warren_clients::ChannelError;
 use warren_clients::channel::Channel;
-use warren_clients::connection::{Connection, Event, sleep_until};
+use warren_clients::connection::{Connection, Event, LEFT_WHILE_BLOCKED, sleep_until};
 use warren_clients::context::{Context, QueueEvents};
 use warren_convert::mqtt::publisher_id;
 use warren_mqtt::{Packet, Reason};
@@ -82,7 +82,7 @@ enum Input {
     Written(io::Result<usize>),
     Event(Event),
     Task(Result<Vec<Step>, Fault>),
-    /// A direct message has arrived, or a retained message is committed.
+    /// A direct message has arrived, or a retained message is committed or found.
     Progress,
     Evicted(Eviction),
     Deadline,
@@ -151,7 +151,8 @@ impl Session {
         let (may_read, is_open) = (self.may_read(), self.closing.is_none());
         let has_room = self.state.may_send(&self.wire.out);
         let deadline = self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline));
-        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, inbound, task, .. } = self;
+        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, inbound, task, .. } =
+            self;
         // The socket usually accepts a turn's output immediately, which saves polling the other sources.
         if !out.buffer.is_empty() {
             tokio::select! {
@@ -341,7 +342,10 @@ impl Session {
             }
             // MQTT has no packet that announces an alarm or renews a token, and no direct reply-to.
             Event::Alarm | Event::TokenRenewed(_) | Event::DirectReply(_) => {}
-            Event::Probe => self.connection.probe(&*self.wire.socket.reader),
+            Event::Probe if self.wire.socket.reader.is_disconnected() => {
+                self.close(End::Lost(LEFT_WHILE_BLOCKED.to_owned()));
+            }
+            Event::Probe => {}
             Event::Tick | Event::CheckTimeouts => {
                 if let Some(channel) = &mut self.channel {
                     channel.check_timeouts(&mut self.connection.context, Instant::now())?;

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use warren_amqp::ReplyCode;
 use warren_clients::ChannelError;
 use warren_clients::channel::Channel;
-use warren_clients::connection::{Connection, Event};
+use warren_clients::connection::{Connection, Event, LEFT_WHILE_BLOCKED};
 use warren_clients::context::{Context, QueueEvents};
 use warren_stomp::{Command, Frame};
 
@@ -139,6 +139,9 @@ impl Session {
                 }
                 Input::Written(Ok(bytes)) => self.connection.on_written(bytes),
                 Input::Read(Err(error)) | Input::Written(Err(error)) => return Err(End::Lost(error.to_string())),
+                Input::Event(Event::Probe) if self.wire.socket.reader.is_disconnected() => {
+                    return Err(End::Lost(LEFT_WHILE_BLOCKED.to_owned()));
+                }
                 Input::Event(event) => self.on_event(event)?,
                 Input::Heartbeat(direction) => self.on_heartbeat(&direction)?,
             }
@@ -251,7 +254,7 @@ impl Session {
             }
             // STOMP has no frame that announces an alarm or renews a token.
             Event::Alarm | Event::TokenRenewed(_) => {}
-            Event::Probe => self.connection.probe(&*self.wire.socket.reader),
+            Event::Probe => {}
             Event::Tick | Event::CheckTimeouts => {
                 self.with_each_channel(|channel, ctx, _| channel.check_timeouts(ctx, Instant::now()))?;
             }

@@ -12,7 +12,9 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tracing::debug;
 use warren_amqp::{Arguments, Frame, Method, OutBuffer, Payload, ReplyCode, ShortStr, connection};
-use warren_clients::connection::{AlarmNotice, CloseReason, Connection, Event, Heartbeat, sleep_until};
+use warren_clients::connection::{
+    AlarmNotice, CloseReason, Connection, Event, Heartbeat, LEFT_WHILE_BLOCKED, sleep_until,
+};
 
 use super::Wire;
 use super::handshake::Capabilities;
@@ -122,10 +124,10 @@ impl Session {
                 self.send_alarm_notice();
                 self.on_frames()?;
             }
-            Event::Probe => {
-                self.connection.probe(&*self.wire.socket.reader);
-                self.on_frames()?;
+            Event::Probe if self.wire.socket.reader.is_disconnected() => {
+                return Err(End::Lost(LEFT_WHILE_BLOCKED.to_owned()));
             }
+            Event::Probe => {}
             Event::TokenRenewed(Ok(())) => {
                 self.out.send(0, &connection::UpdateSecretOk);
                 self.on_frames()?;

@@ -123,7 +123,7 @@ async fn a_disconnect_during_an_alarm_is_detected() {
     client.ok(|method| matches!(method, Method::ConnectionBlocked(_)).then_some(())).await;
     assert_eq!(node.broker.counts("q"), (0, 0));
     client.hang_up().await;
-    assert_eq!(node.broker.counts("q"), (1, 0), "what had come whole is taken in");
+    assert_eq!(node.broker.counts("q"), (0, 0), "a disconnect does not pass the alarm");
 }
 
 #[tokio::test]

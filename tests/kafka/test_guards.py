@@ -1,0 +1,154 @@
+"""A client of one protocol cannot change, reach or overload what its permissions do not cover."""
+
+import pathlib
+import re
+import struct
+import subprocess
+import sys
+import tempfile
+import unittest
+
+import pika
+from cluster import PATIENCE, WARREN, eventually
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from harness import KafkaCluster
+from test_server import sasl
+from wire import Client, array, string
+
+sys.path.append(str(pathlib.Path(__file__).parents[1] / "authentication"))
+
+from servers import Service, password
+
+STREAM = {"x-queue-type": "stream"}
+FIRST = {"x-stream-partition-order": 0}
+
+
+class Guards(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        service = cls.enterClassContext(Service())
+        urls = (f"auth-http.{name}-url='{service.url}/{name}'" for name in ("user", "vhost", "resource", "topic"))
+        cls.cluster = cls.enterClassContext(KafkaCluster('auth.backends=["internal", "http"]', *urls, nodes=1))
+        cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
+
+    def user(self, name, configure, write, read):
+        self.cluster.put(f"/api/users/{name}", {"password": "secret", "tags": ""})
+        self.cluster.put(f"/api/permissions/%2F/{name}", {"configure": configure, "write": write, "read": read})
+
+    def channel(self, user="guest", secret="guest"):
+        parameters = self.node.parameters(credentials=pika.PlainCredentials(user, secret))
+        channel = self.enterContext(pika.BlockingConnection(parameters)).channel()
+        channel.confirm_delivery()
+        return channel
+
+    def commit(self, group, topic, metadata=""):
+        consumer = Consumer(self.cluster.config({"group.id": group}))
+        consumer.commit(offsets=[TopicPartition(topic, 0, 0, metadata)], asynchronous=False)
+        consumer.close()
+
+    def log(self):
+        return (self.node.folder / "log").read_text()
+
+    def test_a_binding_that_changes_a_topic_needs_configure(self):
+        self.cluster.create("orders", 2)
+        self.cluster.create("single")
+        self.user("reader", r"^own\.", ".*", ".*")
+        self.channel("reader", "secret").queue_declare("own.copy", durable=True, arguments=STREAM)
+        self.channel("reader", "secret").exchange_declare("own.topic", durable=True)
+        for change in (
+            lambda channel: channel.queue_bind("own.copy", "orders", "0", FIRST),
+            lambda channel: channel.queue_unbind("orders-0", "orders", "0", FIRST),
+            lambda channel: channel.queue_bind("single", "own.topic", "0", FIRST),
+        ):
+            self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "403", change, self.channel("reader", "secret"))
+        channel = self.channel("reader", "secret")
+        channel.queue_bind("own.copy", "orders", "0")
+        channel.queue_bind("own.copy", "own.topic", "0", FIRST)
+        topics = self.admin.list_topics(timeout=PATIENCE).topics
+        self.assertEqual([len(topics[name].partitions) for name in ("orders", "single", "own.topic")], [2, 1, 1])
+
+    def test_a_batch_is_routed_as_a_whole_or_not_at_all(self):
+        channel = self.channel()
+        channel.queue_declare("devices", durable=True)
+        channel.queue_bind("devices", "amq.topic", "device.#")
+
+        def produce(keys):
+            producer, errors = Producer(self.cluster.config(sasl("web", password("web")) | {"linger.ms": 30_000})), set()
+            producer.list_topics("amq.exchange.amq.topic", PATIENCE)
+            for key in keys:
+                producer.produce("amq.exchange.amq.topic", b"v", f"device.{key}",
+                                 on_delivery=lambda error, _: errors.add(error and error.code()))
+            self.assertEqual(producer.flush(PATIENCE), 0)
+            return errors, channel.queue_declare("devices", passive=True).method.message_count
+
+        self.assertEqual(produce([1, 2, "forbidden"]), ({KafkaError.TOPIC_AUTHORIZATION_FAILED}, 0))
+        self.assertEqual(produce(range(300)), ({None}, 300))
+
+    def test_a_shovel_keeps_only_authorized_requests_for_notifications(self):
+        self.cluster.create("events")
+        channel = self.channel()
+        channel.queue_declare("copied", durable=True)
+        self.cluster.produce("events", [{"value": b"kafka", "headers": {"x-notify": "private", "kept": "yes"}}])
+        channel.basic_publish("", "events", b"amqp", pika.BasicProperties(headers={"x-notify": "private"}))
+        self.cluster.put("/api/parameters/shovel/%2F/copy", {"value": {
+            "src-uri": "amqp://", "src-queue": "events", "src-consumer-args": {"x-stream-offset": "first"},
+            "dest-uri": "amqp://", "dest-queue": "copied"}})
+        deliveries = channel.consume("copied", auto_ack=True, inactivity_timeout=PATIENCE)
+        headers = [next(deliveries)[1].headers for _ in range(2)]
+        self.assertEqual([("x-notify" in each, "kept" in each) for each in headers], [(False, True), (True, False)])
+
+    def test_destructive_requests_are_audited(self):
+        self.cluster.create("audited")
+        self.cluster.produce("audited", [{"value": b"v"}])
+        self.commit("billing", "audited")
+        self.user("outsider", "^$", "^$", ".*")
+        retention = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
+        outsider = AdminClient(self.cluster.config(sasl("outsider")))
+        self.assertRaises(KafkaException, outsider.delete_topics(["audited"])["audited"].result)
+        for request in (
+            lambda: self.admin.delete_records([TopicPartition("audited", 0, -1)]),
+            lambda: self.admin.incremental_alter_configs([ConfigResource("topic", "audited", incremental_configs=[retention])]),
+            lambda: self.admin.delete_consumer_groups(["billing"]),
+            lambda: self.admin.delete_topics(["audited"]),
+        ):
+            next(iter(request().values())).result()
+        self.assertEqual(re.findall(r'audit: Kafka (\w+) "(.*)" user="(\w+)" client=127.0.0.1 .*outcome="(\w+)"', self.log()), [
+            ("DeleteTopics", "audited", "outsider", "refused"),
+            ("DeleteRecords", "audited partition 0 before offset 1", "guest", "done"),
+            ("IncrementalAlterConfigs", "audited", "guest", "done"),
+            ("DeleteGroups", "billing", "guest", "done"),
+            ("DeleteTopics", "audited", "guest", "done")])
+
+    def test_repeated_items_are_answered_once(self):
+        self.cluster.create("repeated")
+        self.commit("repeater", "repeated", "m" * 4000)
+        zero, name = struct.pack(">i", 0), string("repeated")
+        with Client(self.cluster.bootstrap) as client:
+            for key, version, request in (
+                (9, 1, lambda n: string("repeater") + array(*[name + array(*[zero] * n)] * n)),
+                (2, 1, lambda n: zero + array(*[name + array(*[zero + struct.pack(">q", -1)] * n)] * n)),
+                (32, 1, lambda n: array(*[b"\2" + name + array()] * n) + b"\0"),
+            ):
+                self.assertEqual(client.call(key, version, request(50)), client.call(key, version, request(1)))
+
+    def test_names_stay_text_in_the_log_and_in_tables(self):
+        name = "x\nINFO audit: forged\x1b[2J"
+        with Client(self.cluster.bootstrap) as client:
+            client.call(17, 1, string(name))
+        eventually("logged", lambda: r"x\nINFO audit: forged\u{1b}[2J" in self.log())
+        self.channel().queue_declare(name, durable=True)
+        table = subprocess.run([WARREN, "queues", "--node", self.node.http], check=True, capture_output=True, text=True).stdout
+        self.assertIn(r"forged\u{1b}[2J", table)
+        self.assertNotIn("\x1b", table + self.log())
+
+
+class Maintenance(unittest.TestCase):
+    def test_a_node_in_maintenance_is_not_advertised(self):
+        with KafkaCluster("control.socket=ctl.sock", nodes=2) as cluster, tempfile.TemporaryDirectory() as links:
+            (ctl := pathlib.Path(links, "rabbitmq-upgrade")).symlink_to(WARREN)
+            admin = AdminClient(cluster.config({"bootstrap.servers": cluster.address(cluster.nodes[0])}))
+            environment = {"WARREN_CONTROL__SOCKET": str(cluster.nodes[1].folder / "ctl.sock")}
+            for command, brokers in ("drain", 1), ("revive", 2):
+                subprocess.run([ctl, command], env=environment, check=True, stdout=subprocess.DEVNULL)
+                eventually(command, lambda expected=brokers: len(admin.list_topics(timeout=5).brokers) == expected)
