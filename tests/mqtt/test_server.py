@@ -293,6 +293,40 @@ class Configured(OnOneNode):
         t.assert_drained(client, qos=2)
 
 
+class Sessions(OnOneNode):
+    @classmethod
+    def setUpClass(cls):
+        cls.start('mqtt.max-sessions-size="64KiB"')
+
+    def test_closed_sessions_count_towards_the_limit(self):
+        options = {"clean": False, "session_expiry": 600, "will": {"topic": "status", "payload": bytes(25_000)}}
+        for name in "aba":
+            self.t.connect(name, **options).disconnect()
+        self.assertEqual(self.t.login(self.t.open(), "c", **options).reason, 0x97)
+        self.assertGreater(self.metric("warren_mqtt_session_bytes"), 50_000)
+        self.api.http("DELETE", f"/api/mqtt/sessions/%2F/{self.t.name}-a")
+        eventually("freed", lambda: self.metric("warren_mqtt_session_bytes") < 50_000)
+        self.t.connect("c", **options)
+
+    def test_a_new_user_does_not_inherit_the_session_of_a_deleted_one(self):
+        self.api.add_user("device", ".*")
+        self.t.session(login=("device", "device")).subscribe(self.t.topic)
+        self.api.http("DELETE", "/api/users/device")
+        self.assertEqual([queue["name"] for queue in self.node.get("/api/queues") if self.t.name in queue["name"]], [])
+        self.api.add_user("device", ".*")
+        self.t.session(present=False, login=("device", "device"))
+
+    def test_searches_among_many_retained_topics_keep_their_order(self):
+        publisher, name = self.t.connect(), self.t.name
+        for number in range(200):
+            publisher.publish(f"{name}/{number % 2}/{number:03}", b"%d" % number, retain=True)
+        subscriber = self.t.connect()
+        self.assertEqual(subscriber.try_subscribe({f"{name}/+/none": 1, f"{name}/1/#": 1, f"{name}/0/+": 1}), [1, 1, 1])
+        publisher.publish(f"{name}/0/new", b"new")
+        expected = [b"%d" % number for number in (*range(1, 200, 2), *range(0, 200, 2))]
+        self.assertEqual(subscriber.payloads(201), [*expected, b"new"])
+
+
 class Alarmed(OnOneNode):
     @classmethod
     def setUpClass(cls):
@@ -311,3 +345,14 @@ class Alarmed(OnOneNode):
         eventually("blocked", lambda: states() == [(1, "blocked"), (2, "blocking")])
         subscriber.unsubscribe(self.t.topic)
         self.assertEqual(subscriber.inbox, [])
+
+    def test_a_publisher_that_disconnects_does_not_pass_the_alarm(self):
+        channel = self.api.channel()
+        channel.queue_declare("sensors", durable=True)
+        channel.queue_bind("sensors", "amq.topic", "sensor")
+        eventually("alarmed", lambda: "resource alarm" in (self.node.folder / "log").read_text())
+        (sensor := self.t.open()).write(b"PROXY TCP4 127.0.0.1 127.0.0.1 3 1883\r\n")
+        self.t.connect(over=sensor).send("sensor")
+        sensor.close()
+        eventually("closed", lambda: all(row["peer_port"] != 3 for row in self.node.get("/api/connections")))
+        self.assertIsNone(channel.basic_get("sensors")[0])

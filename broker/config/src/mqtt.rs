@@ -46,6 +46,8 @@ pub struct MqttConfig {
     pub subscriber_buffer: Size,
     /// The maximum total size of a virtual host's retained messages.
     pub max_retained_size: Size,
+    /// The maximum total size of a virtual host's sessions and wills.
+    pub max_sessions_size: Size,
 }
 
 impl Default for MqttConfig {
@@ -68,6 +70,7 @@ impl Default for MqttConfig {
             topic_alias_maximum: 16,
             subscriber_buffer: Size::mib(1),
             max_retained_size: Size::mib(256),
+            max_sessions_size: Size::mib(1024),
         }
     }
 }

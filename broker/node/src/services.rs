@@ -18,7 +18,11 @@ use crate::tasks::Tasks;
 /// Creates the service for MQTT's state. The caller runs it once the node has joined its cluster.
 pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
     let (config, lease) = (&node.config.mqtt, node.membership.lease());
-    let settings = Settings { exchange: config.exchange.clone(), max_retained_size: config.max_retained_size.get() };
+    let settings = Settings {
+        exchange: config.exchange.clone(),
+        max_retained_size: config.max_retained_size.get(),
+        max_sessions_size: config.max_sessions_size.get(),
+    };
     let has_lease = Box::new(move || lease.borrow().micros_since(clock::now()) > 0);
     MqttState::new(node.clone(), clients, settings, has_lease)
 }

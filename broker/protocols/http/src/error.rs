@@ -229,7 +229,7 @@ impl From<StateError> for ApiError {
         match error {
             StateError::NotAuthorized(text) => OperationError::AccessRefused(text).into(),
             StateError::NotFound(_) => Self::not_found(reason),
-            StateError::Invalid(_) | StateError::RetainedLimit(_) => Self::bad_request(reason),
+            StateError::Invalid(_) | StateError::Limit(_) => Self::bad_request(reason),
             StateError::Unavailable(_) => Self::unavailable(reason),
         }
     }

@@ -107,7 +107,7 @@ impl From<StateError> for Fault {
     fn from(error: StateError) -> Self {
         match error {
             StateError::NotAuthorized(_) => Self::new(Reason::NOT_AUTHORIZED, error),
-            StateError::RetainedLimit(_) => Self::new(Reason::QUOTA_EXCEEDED, error),
+            StateError::Limit(_) => Self::new(Reason::QUOTA_EXCEEDED, error),
             _ => Self::unavailable(error),
         }
     }

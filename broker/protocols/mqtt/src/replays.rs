@@ -1,11 +1,11 @@
 //! The retained messages that new subscriptions have yet to receive. One filter is looked up at a time.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use serde::{Deserialize, Serialize};
-use warren_mqtt_state::Retained;
+use warren_mqtt_state::{Pending, Retained};
 
 /// The bytes of topics and filters in an [`Unfinished`]. A position holds at most 1 MiB.
 const MAX_SAVED: usize = 256 << 10;
@@ -51,11 +51,22 @@ impl Unfinished {
     }
 }
 
+type Messages = Vec<Arc<Retained>>;
+
+/// The progress of the first replay.
+#[derive(Default)]
+enum Current {
+    #[default]
+    NotStarted,
+    Searching(Pending<Messages>),
+    /// The remaining messages, last topic first.
+    Sending(Messages),
+}
+
 #[derive(Default)]
 pub(crate) struct Replays {
     pending: VecDeque<Replay>,
-    /// The remaining messages of the first replay, last topic first; `None` until it is looked up.
-    current: Option<Vec<Arc<Retained>>>,
+    current: Current,
 }
 
 impl Replays {
@@ -70,31 +81,46 @@ impl Replays {
 
     /// Adds a replay, unless an equal one has yet to begin.
     pub(crate) fn push(&mut self, replay: Replay) {
-        if !self.pending.iter().skip(usize::from(self.current.is_some())).any(|pending| *pending == replay) {
+        let begun = usize::from(!matches!(self.current, Current::NotStarted));
+        if !self.pending.iter().skip(begun).any(|pending| *pending == replay) {
             self.pending.push_back(replay);
         }
     }
 
     pub(crate) fn cancel(&mut self, filter: &str) {
         if self.pending.front().is_some_and(|first| first.filter == filter) {
-            self.current = None;
+            self.current = Current::NotStarted;
         }
         self.pending.retain(|replay| replay.filter != filter);
     }
 
-    /// Takes the next message, with its filter.
-    pub(crate) fn next(&mut self, matching: impl Fn(&str) -> Vec<Arc<Retained>>) -> Option<(&str, Arc<Retained>)> {
+    /// Ready when a search has ended.
+    pub(crate) fn poll_search(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Current::Searching(search) = &mut self.current else { return Poll::Pending };
+        search.as_mut().poll(cx).map(|mut messages| {
+            if let Some(after) = self.pending.front().and_then(|replay| replay.after.as_deref()) {
+                messages.drain(..messages.partition_point(|retained| retained.publication().topic <= after));
+            }
+            messages.reverse();
+            self.current = Current::Sending(messages);
+        })
+    }
+
+    /// Takes the next message, with its filter. Also returns `None` while a search is running.
+    pub(crate) fn next(&mut self, matching: impl Fn(&str) -> Pending<Messages>) -> Option<(&str, Arc<Retained>)> {
         let retained = loop {
-            let Replay { filter, after } = self.pending.front()?;
-            let messages = self.current.get_or_insert_with(|| {
-                let mut messages = matching(filter);
-                messages.retain(|retained| after.as_ref().is_none_or(|after| retained.publication().topic > &**after));
-                messages.sort_by_cached_key(|retained| Reverse(retained.publication().topic.to_owned()));
-                messages
-            });
-            match messages.pop() {
-                Some(retained) => break retained,
-                None => (self.current, _) = (None, self.pending.pop_front()),
+            let filter = &self.pending.front()?.filter;
+            match &mut self.current {
+                Current::NotStarted => {
+                    self.current = Current::Searching(matching(filter));
+                    // Most searches end immediately. The session polls the others again before it waits.
+                    _ = self.poll_search(&mut Context::from_waker(Waker::noop()));
+                }
+                Current::Searching(_) => return None,
+                Current::Sending(messages) => match messages.pop() {
+                    Some(retained) => break retained,
+                    None => (self.current, _) = (Current::NotStarted, self.pending.pop_front()),
+                },
             }
             if self.pending.is_empty() {
                 self.pending = VecDeque::new();

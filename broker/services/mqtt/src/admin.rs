@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::join_all;
 use tokio::time::timeout;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
@@ -71,6 +72,8 @@ pub struct Totals {
     pub vhost: String,
     /// Sessions, with or without a connection.
     pub sessions: u64,
+    /// The bytes that they count for in the limit.
+    pub session_bytes: u64,
     /// Open connections.
     pub connected: u64,
     /// Retained messages.
@@ -181,10 +184,30 @@ impl MqttState {
     /// The session does not exist, or the state is unavailable.
     pub async fn delete_session(&self, vhost: &str, client_id: &str, owners: &Owners) -> Result<(), StateError> {
         let follower = self.with_session(vhost, client_id, owners).await?;
-        // A takeover with a clean start does all of this, in the right order.
-        let opened =
-            Opened { client_id: client_id.into(), user: None, clean_start: true, session_expiry: 0, will: None };
-        Claim::acquire(follower, opened).await?.end(Ending { publishes_will: false, session_expiry: None }).await;
+        follower.delete_session(client_id.into()).await
+    }
+
+    /// Deletes the sessions of a user who is not in the catalog, so that a new user with that name cannot resume them.
+    /// Does nothing once the catalog has such a user.
+    ///
+    /// # Errors
+    /// The state of a virtual host with such a session is unavailable.
+    pub async fn delete_orphaned_sessions(&self, name: &str) -> Result<(), StateError> {
+        let owners = Owners(Some(User { name: name.into(), is_in_catalog: true }));
+        for follower in self.followers() {
+            let orphans = follower.for_sessions(None, &owners, |_, it| Some(it.opened.client_id.clone()));
+            for chunk in orphans.chunks(BATCH) {
+                follower.sync().await?;
+                // The user may have been created again, and another user may have taken over a client ID.
+                let is_orphan = |client_id: &str| {
+                    let is_owned = follower.state.read().sessions.get(client_id).is_some_and(|it| owners.includes(it));
+                    is_owned && self.node().broker.catalog().user(name).is_none()
+                };
+                let deletions =
+                    chunk.iter().filter(|id| is_orphan(id)).map(|id| Arc::clone(&follower).delete_session(id.clone()));
+                join_all(deletions.collect::<Vec<_>>()).await.into_iter().collect::<Result<(), _>>()?;
+            }
+        }
         Ok(())
     }
 
@@ -230,11 +253,9 @@ impl MqttState {
     pub async fn retained(&self, access: &Access, filter: Option<&str>) -> Result<Vec<MqttRetained>, StateError> {
         filter.map(check_filter).transpose()?;
         let Some(follower) = self.recent(&access.vhost).await? else { return Ok(Vec::new()) };
-        let found = follower.state.read().retained.matching(filter, clock::wall());
+        let found = follower.search(filter.map(str::to_owned)).await;
         let permitted = self.permitted(access, Verb::Read, &found).await;
-        let mut rows: Vec<_> = permitted.iter().map(|message| retained_row(&access.vhost, message)).collect();
-        rows.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        Ok(rows)
+        Ok(permitted.iter().map(|message| retained_row(&access.vhost, message)).collect())
     }
 
     /// A topic's retained message with its payload.
@@ -268,7 +289,7 @@ impl MqttState {
         access.principal().resolve(|| self.check(access, Verb::Write, None)).await?;
         let Some(follower) = self.follower(&access.vhost) else { return Ok(0) };
         follower.sync().await?;
-        let found = follower.state.read().retained.matching(Some(filter), clock::wall());
+        let found = Arc::clone(&follower).search(Some(filter.to_owned())).await;
         if self.permitted(access, Verb::Write, &found).await.len() < found.len() {
             // The topic is not named, because the user may not be allowed to read it.
             let user = &access.user;
@@ -309,6 +330,7 @@ impl MqttState {
             Totals {
                 vhost: follower.vhost.clone(),
                 sessions: state.sessions.len() as u64,
+                session_bytes: state.sessions.bytes(),
                 connected: state.sessions.owners().map(|(_, count)| count as u64).sum(),
                 retained: state.retained.len() as u64,
                 retained_bytes: state.retained.bytes(),
@@ -327,6 +349,13 @@ impl MqttState {
 }
 
 impl Follower {
+    /// A takeover with a clean start closes the connection, publishes its will and deletes its queue, in the right order.
+    async fn delete_session(self: Arc<Self>, client_id: Box<str>) -> Result<(), StateError> {
+        let opened = Opened { client_id, user: None, clean_start: true, session_expiry: 0, will: None };
+        Claim::acquire(self, opened).await?.end(Ending { publishes_will: false, session_expiry: None }).await;
+        Ok(())
+    }
+
     /// Collects rows for all sessions of these owners, or for the named one.
     fn for_sessions<I: IntoIterator>(
         &self,

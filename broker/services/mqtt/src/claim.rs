@@ -125,7 +125,8 @@ impl MqttState {
     /// the connection abnormally.
     ///
     /// # Errors
-    /// The ID has a queue that is not the user's and that the user may not configure, or the state is unavailable.
+    /// The ID has a queue that is not the user's and that the user may not configure, the sessions exceed their limit,
+    /// or the state is unavailable.
     #[must_use]
     pub fn connect(&self, access: &Access, connect: Connect) -> Pending<Result<Claim, StateError>> {
         let (service, access) = (self.clone(), access.clone());
@@ -144,6 +145,13 @@ impl MqttState {
             let follower = service.follower_or_create(&access.vhost).await?;
             follower.wait_for(Offset(0)).await?;
             check_ownership(&follower, &access, &opened).await?;
+            let limit = follower.node.settings.max_sessions_size;
+            if !follower.state.read().sessions.has_room_for(&opened, limit) {
+                return Err(StateError::Limit(format!(
+                    "the sessions of vhost '{}' would exceed mqtt.max-sessions-size of {limit} bytes",
+                    access.vhost
+                )));
+            }
             Claim::acquire(follower, opened).await
         })
     }
@@ -249,7 +257,7 @@ impl Claim {
         let appended = messages.map(|messages| follower.append_messages(messages));
         Box::pin(async move {
             match appended?.await {
-                Err(StreamError::TooLarge(text)) => Err(StateError::RetainedLimit(text)),
+                Err(StreamError::TooLarge(text)) => Err(StateError::Limit(text)),
                 other => Ok(other.map(drop)?),
             }
         })
@@ -265,10 +273,10 @@ impl Claim {
         Box::pin(async move { follower.sync().await })
     }
 
-    /// The unexpired retained messages that match a filter, in no order.
+    /// The unexpired retained messages that match a filter, by ascending topic.
     #[must_use]
-    pub fn matching(&self, filter: &str) -> Vec<Arc<Retained>> {
-        self.0.follower.state.read().retained.matching(Some(filter), clock::wall())
+    pub fn matching(&self, filter: &str) -> Pending<Vec<Arc<Retained>>> {
+        Box::pin(Arc::clone(&self.0.follower).search(Some(filter.to_owned())))
     }
 
     /// The topic's retained message, unless it has expired.

@@ -10,9 +10,9 @@ pub enum StateError {
     /// The user lacks a permission.
     #[error("{0}")]
     NotAuthorized(String),
-    /// A retained message exceeds a limit.
+    /// A session or a retained message exceeds a limit.
     #[error("{0}")]
-    RetainedLimit(String),
+    Limit(String),
     /// The session, subscription or retained message does not exist.
     #[error("no {0}")]
     NotFound(String),

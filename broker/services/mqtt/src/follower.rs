@@ -20,6 +20,7 @@ use warren_message::Message;
 use crate::claim::Slot;
 use crate::error::StateError;
 use crate::record::{Id, Key, Lineage, Owner, Record};
+use crate::search::Searches;
 use crate::service::{Node, TICK};
 use crate::state::{Eviction, Standing, State};
 use crate::sweeper;
@@ -41,6 +42,7 @@ pub(crate) struct Follower {
     pub(crate) owner: Owner,
     /// Lock it before the catalog and the slots.
     pub(crate) state: RwLock<State>,
+    pub(crate) searches: Searches,
     /// The offset before which all records are applied; `None` while the state is being loaded.
     pub(crate) applied: watch::Sender<Option<Offset>>,
     /// When the last record of another lineage was appended, in milliseconds since 1970.
@@ -65,6 +67,7 @@ impl Follower {
             vhost: vhost.to_owned(),
             owner: Owner { lineage, process: node.broker.process() },
             state: RwLock::default(),
+            searches: Searches::default(),
             applied: watch::Sender::new(None),
             imported_at: AtomicU64::new(0),
             slots: Mutex::default(),
@@ -145,6 +148,7 @@ impl Follower {
             }
             from = Start::Offset(fetched.next);
             let records = self.decode(&fetched.messages);
+            let _no_search = self.searches.exclude().await;
             match &mut loading {
                 None => self.apply(records),
                 Some(state) => records.into_iter().for_each(|(offset, time, it)| _ = state.apply(offset, time, it)),

@@ -22,6 +22,7 @@ mod follower;
 pub mod queues;
 mod record;
 mod retaining;
+mod search;
 mod service;
 mod state;
 mod sweeper;

@@ -43,7 +43,7 @@ impl Follower {
         let (vhost, limit, lineage) = (&self.vhost, self.node.settings.max_retained_size, self.owner.lineage);
         if !self.has_room_for(publication) {
             self.node.counters.retained_rejected.fetch_add(1, Relaxed);
-            return Err(StateError::RetainedLimit(format!(
+            return Err(StateError::Limit(format!(
                 "the retained messages of vhost '{vhost}' would exceed mqtt.max-retained-size of {limit} bytes"
             )));
         }

@@ -35,6 +35,8 @@ pub struct Settings {
     pub exchange: String,
     /// The most bytes of retained messages in one virtual host.
     pub max_retained_size: u64,
+    /// The most bytes of sessions and wills in one virtual host.
+    pub max_sessions_size: u64,
 }
 
 /// MQTT's state on one node, for all virtual hosts. Clones share it.

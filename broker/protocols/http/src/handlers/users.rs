@@ -124,6 +124,9 @@ pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result
         let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions must be objects")) };
         permitted.push((vhost, permissions::read(&Body::of(may, permissions::FIELDS)?)?));
     }
+    if api.cluster.catalog().user(name).is_none() {
+        api.mqtt.delete_orphaned_sessions(name).await?;
+    }
     let mut is_new = false;
     let plan = |catalog: &State| {
         let known = catalog.user(name);
@@ -179,8 +182,17 @@ pub(crate) async fn delete(
     if api.cluster.catalog().user(&name).is_none() {
         return Err(ApiError::missing(format!("no user '{name}'")));
     }
-    api.cluster.propose(&user.name, Command::DeleteUser { name }).await?;
+    remove(&api, &user.name, &name).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn remove(api: &Api, by: &str, name: &str) -> Result<(), ApiError> {
+    api.cluster.propose(by, Command::DeleteUser { name: name.to_owned() }).await?;
+    // The user is gone either way, and creating one with this name repeats the attempt.
+    if let Err(error) = api.mqtt.delete_orphaned_sessions(name).await {
+        tracing::warn!(user = name, %error, "cannot delete the MQTT sessions of a deleted user");
+    }
+    Ok(())
 }
 
 /// Deletes all of these users, or none if one of them does not exist.
@@ -191,7 +203,7 @@ pub(crate) async fn delete_several(user: User, Shared(api): Shared<Api>, bytes: 
         return Err(ApiError::bad_request(format!("no_such_user: {unknown}")));
     }
     for name in users {
-        api.cluster.propose(&user.name, Command::DeleteUser { name }).await?;
+        remove(&api, &user.name, &name).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

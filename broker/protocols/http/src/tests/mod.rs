@@ -99,7 +99,8 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
     let empty = Arc::new(Empty(cluster.clone()));
     let registry = Arc::<Registry>::default();
     let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default());
-    let mqtt = warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0 };
+    let mqtt =
+        warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0, max_sessions_size: 0 };
     let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true));
     Services {
         cluster: cluster.clone(),

@@ -151,7 +151,7 @@ impl Session {
         let (may_read, is_open) = (self.may_read(), self.closing.is_none());
         let has_room = self.state.may_send(&self.wire.out);
         let deadline = self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline));
-        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, inbound, task, .. } =
+        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, state, inbound, task, .. } =
             self;
         // The socket usually accepts a turn's output immediately, which saves polling the other sources.
         if !out.buffer.is_empty() {
@@ -172,6 +172,7 @@ impl Session {
             written = wire::write(&mut socket.writer, &mut out.buffer), if !out.buffer.is_empty() => Input::Written(written),
             event = connection.next_event() => Input::Event(event),
             () = direct => Input::Progress,
+            () = poll_fn(|context| state.replays.poll_search(context)) => Input::Progress,
             () = poll_fn(|context| inbound.poll_retained(context)) => Input::Progress,
             result = poll_fn(|context| task.as_mut().map_or(std::task::Poll::Pending, |task| task.poll_unpin(context))) => Input::Task(result),
             eviction = poll_fn(|context| claim.poll_evicted(context)), if is_open => Input::Evicted(eviction),

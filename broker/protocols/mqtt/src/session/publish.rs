@@ -174,7 +174,7 @@ impl Session {
 
     fn route_one(&mut self, held: &mut Held) -> Result<bool, Fault> {
         match held.retaining.take() {
-            Some(MaybeDone::Done(Err(error @ StateError::RetainedLimit(_)))) if held.answer.qos == QoS::AtMostOnce => {
+            Some(MaybeDone::Done(Err(error @ StateError::Limit(_)))) if held.answer.qos == QoS::AtMostOnce => {
                 warn!(%error, "a QoS 0 message is routed, but not retained");
             }
             Some(MaybeDone::Done(Err(error))) => return self.refuse(held.answer, error.into()).map(|()| true),

@@ -15,6 +15,7 @@ pub(super) fn register(registry: &mut Registry, statistics: &Statistics, direct:
     per_vhost("mqtt_sessions", "MQTT sessions in the cluster, with or without a connection", |it| it.sessions);
     per_vhost("mqtt_sessions_connected", "MQTT sessions in the cluster that have a connection", |it| it.connected);
     per_vhost("mqtt_retained_messages", "Retained MQTT messages", |it| it.retained);
+    per_vhost("mqtt_session_bytes", "The size of the MQTT sessions and wills", |it| it.session_bytes);
     per_vhost("mqtt_retained_bytes", "The size of the retained MQTT messages", |it| it.retained_bytes);
     gauge(registry, "mqtt_retained_limit_bytes", "The limit of that size per virtual host", statistics.retained_limit);
     gauge(

@@ -7,6 +7,9 @@ use crate::record::{Ended, Id, Key, Opened, Owner, Record, StoredWill, Swept};
 /// How long a live node may take to close a connection that is taken over, in milliseconds.
 pub(super) const TAKEOVER_TIMEOUT: u64 = 10_000;
 
+/// Approximates the memory of a connection and its index entries, in bytes.
+const OVERHEAD: u64 = 512;
+
 /// Why a connection must close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eviction {
@@ -37,7 +40,10 @@ pub(crate) struct Connection {
     pub(crate) id: Id,
     pub(crate) epoch: u64,
     pub(crate) opened_at: u64,
+    /// Without its will, once that is published or withdrawn.
     pub(crate) opened: Opened,
+    /// The bytes that it counts for in the limit. They include a former will, which the stream still stores.
+    pub(super) size: u64,
     /// With the time of the record.
     pub(super) ended: Option<(u64, Ended)>,
     pub(super) swept: Option<Swept>,
@@ -65,13 +71,19 @@ pub(crate) struct Step {
     pub(crate) records: Vec<Record>,
 }
 
+/// The bytes that a connection counts for in the limit.
+pub(super) fn size(opened: &Opened) -> u64 {
+    let will = opened.will.as_ref().map_or(0, |will| will.publication.len() + will.identity.len());
+    OVERHEAD + (opened.client_id.len() + will) as u64
+}
+
 fn after(time: u64, seconds: u32) -> u64 {
     time.saturating_add(u64::from(seconds) * 1_000)
 }
 
 impl Connection {
     pub(super) fn new(id: Id, epoch: u64, opened_at: u64, opened: Opened) -> Self {
-        Self { id, epoch, opened_at, opened, ended: None, swept: None, resumes: false }
+        Self { id, epoch, opened_at, size: size(&opened), opened, ended: None, swept: None, resumes: false }
     }
 
     /// `None` while it is open.
@@ -95,6 +107,13 @@ impl Connection {
         let is_withdrawn = self.ended.is_some_and(|(_, ended)| !ended.publishes_will);
         let is_published = self.swept.is_some_and(|swept| swept.is_will_published);
         self.opened.will.as_deref().filter(|_| !is_withdrawn && !is_published)
+    }
+
+    /// Frees a will that is published or withdrawn.
+    pub(super) fn release_will(&mut self) {
+        if self.will().is_none() {
+            self.opened.will = None;
+        }
     }
 
     /// When the sweeper has to act if the client does not reconnect. The end of the session also ends the will's delay.

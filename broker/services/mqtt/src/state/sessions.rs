@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use super::connection::size;
 use super::{Connection, Eviction, Standing, Step};
-use crate::record::{Id, Key, Owner, Record};
+use crate::record::{Id, Key, Opened, Owner, Record};
 
 /// The sessions of one virtual host.
 #[derive(Debug, Default)]
@@ -18,6 +19,7 @@ pub(crate) struct Sessions {
     open: BTreeMap<Owner, usize>,
     /// The records of connections that no longer have an opened record.
     orphans: BTreeSet<Key>,
+    bytes: u64,
 }
 
 /// Takeovers come first, because a client waits for them.
@@ -27,6 +29,10 @@ fn due_at(connections: &[Connection]) -> Option<u64> {
         [only] => only.due_at(),
         _ => Some(0),
     }
+}
+
+fn size_of_all(connections: &[Connection]) -> u64 {
+    connections.iter().map(|connection| connection.size).sum()
 }
 
 fn open_owners(connections: &[Connection]) -> impl Iterator<Item = Owner> {
@@ -79,7 +85,10 @@ impl Sessions {
             self.agenda.remove(&(time, Arc::clone(&client_id)));
         }
         open_owners(&connections).for_each(|owner| *self.open.entry(owner).or_insert(1) -= 1);
+        self.bytes -= size_of_all(&connections);
         change(&mut connections);
+        self.bytes += size_of_all(&connections);
+        connections.iter_mut().for_each(Connection::release_will);
         open_owners(&connections).for_each(|owner| *self.open.entry(owner).or_default() += 1);
         self.open.retain(|_, count| *count > 0);
         self.agenda.extend(due_at(&connections).map(|time| (time, Arc::clone(&client_id))));
@@ -126,6 +135,17 @@ impl Sessions {
 
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
+    }
+
+    /// The bytes that count for the limit.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether a connection may be opened under this limit in bytes. One that needs no more room than its predecessor may.
+    pub(crate) fn has_room_for(&self, opened: &Opened, limit: u64) -> bool {
+        let (replaced, size) = (self.get(&opened.client_id).map_or(0, |connection| connection.size), size(opened));
+        size <= replaced || self.bytes - replaced + size <= limit
     }
 
     /// The owners of open connections, with the number of those.
