@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM, for commands that have to clean up before they end.
+//! SIGINT, SIGTERM and SIGHUP, for commands that have to clean up before they end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,6 +9,13 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Clone, Debug, Default)]
 pub struct Interrupts {
     count: Arc<AtomicUsize>,
+}
+
+/// Whether the process runs under `nohup`. A handler would override that.
+fn ignores_hangups() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    ignored.is_none_or(|signals| signals & 1 != 0)
 }
 
 impl Interrupts {
@@ -23,6 +30,7 @@ impl Interrupts {
         let guard = runtime.enter();
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
+        let mut hangup = (!ignores_hangups()).then(|| signal(SignalKind::hangup())).transpose()?;
         drop(guard);
         std::thread::spawn(move || {
             runtime.block_on(async {
@@ -30,6 +38,7 @@ impl Interrupts {
                     tokio::select! {
                         _ = interrupt.recv() => {}
                         _ = terminate.recv() => {}
+                        Some(()) = async { hangup.as_mut()?.recv().await } => {}
                     }
                     count.fetch_add(1, Ordering::Relaxed);
                 }

@@ -115,7 +115,9 @@ impl Site {
     fn review_incidents(&self) -> Result<(), DrillError> {
         let client = self.client(0);
         for incident in client.get::<IncidentsView>("/api/incidents", &[]).unwrap_or_default().incidents {
-            if !self.was_damaged {
+            // After a crash of all nodes, a leader can remove a mirror before that is elected for its longer log (§5.2). The
+            // mirror cannot know that its last entries were never confirmed. The ledgers do.
+            if !self.was_damaged && !incident.text.contains("possibly committed") {
                 let (node, kind, text) = (incident.node, incident.kind, incident.text);
                 return Err(DrillError::Violation(format!(
                     "{node} reports an incident without damage: {kind}: {text}"

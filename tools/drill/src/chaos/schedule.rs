@@ -213,8 +213,11 @@ impl Schedule {
         let schedule: Self = toml::from_str(text).map_err(|error| DrillError::Plan(error.to_string()))?;
         let misfit =
             |step: &Step| step.site >= schedule.topology.sites().len() || !step.action.fits(schedule.topology, true);
-        match schedule.step.iter().position(misfit) {
-            Some(index) => Err(DrillError::Plan(format!("step {} does not fit the topology", index + 1))),
+        match (1..).zip(&schedule.step).find(|(_, step)| misfit(step)) {
+            Some((number, Step { action, site, .. })) => Err(DrillError::Plan(format!(
+                "step {number} does not fit the topology, which has no action '{action}' at site {site}"
+            ))),
+            None if schedule.workloads.is_empty() => Err(DrillError::Plan("the schedule has no workloads".to_owned())),
             None => Ok(schedule),
         }
     }
