@@ -135,15 +135,17 @@ fn a_folder_serves_one_process_node_and_cluster() {
     assert_eq!(start(folder.path()).cluster().unwrap(), Some(ClusterId(5)));
 }
 
+/// An open store replaces files in the background, so a copy that misses one begins again.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for file in fs::read_dir(from).unwrap() {
-        let file = file.unwrap();
-        if file.file_type().unwrap().is_dir() {
-            copy(&file.path(), &to.join(file.file_name()));
-        } else {
-            fs::copy(file.path(), to.join(file.file_name())).unwrap();
-        }
+    fn attempt(from: &Path, to: &Path) -> std::io::Result<()> {
+        fs::create_dir_all(to)?;
+        fs::read_dir(from)?.try_for_each(|file| {
+            let (file, to) = file.map(|file| (file.path(), to.join(file.file_name())))?;
+            if file.is_dir() { attempt(&file, &to) } else { fs::copy(file, to).map(drop) }
+        })
+    }
+    while let Err(error) = attempt(from, to) {
+        assert!(error.kind() == std::io::ErrorKind::NotFound && from.exists(), "{error}");
     }
 }
 
