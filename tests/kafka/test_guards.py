@@ -53,12 +53,13 @@ class Guards(unittest.TestCase):
     def test_a_binding_that_changes_a_topic_needs_configure(self):
         self.cluster.create("orders", 2)
         self.cluster.create("single")
+        self.channel().queue_bind("orders-0", "orders", "again", FIRST)
         self.user("reader", r"^own\.", ".*", ".*")
         self.channel("reader", "secret").queue_declare("own.copy", durable=True, arguments=STREAM)
         self.channel("reader", "secret").exchange_declare("own.topic", durable=True)
         for change in (
             lambda channel: channel.queue_bind("own.copy", "orders", "0", FIRST),
-            lambda channel: channel.queue_unbind("orders-0", "orders", "0", FIRST),
+            lambda channel: channel.queue_unbind("orders-0", "orders", "again", FIRST),
             lambda channel: channel.queue_bind("single", "own.topic", "0", FIRST),
         ):
             self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "403", change, self.channel("reader", "secret"))
@@ -137,7 +138,7 @@ class Guards(unittest.TestCase):
         with Client(self.cluster.bootstrap) as client:
             client.call(17, 1, string(name))
         eventually("logged", lambda: r"x\nINFO audit: forged\u{1b}[2J" in self.log())
-        self.channel().queue_declare(name, durable=True)
+        self.channel().queue_declare(name.replace("\n", ""), durable=True)
         table = subprocess.run([WARREN, "queues", "--node", self.node.http], check=True, capture_output=True, text=True).stdout
         self.assertIn(r"forged\u{1b}[2J", table)
         self.assertNotIn("\x1b", table + self.log())

@@ -1,4 +1,5 @@
 """Nodes that restart with too little memory for their backlog move its state to disk, fail over, and drain it in order.
+The memory alarm blocks neither the decisions of prepared messages nor the cancellation of scheduled ones.
 
     spilling.py [FEATURE...] [--messages N] [--compare]
 """
@@ -8,6 +9,7 @@ import contextlib
 import re
 
 import backlogs
+from bulk import Bulk
 from cluster import Cluster, Node, eventually, in_sync
 from meters import GB, Watch
 
@@ -47,6 +49,28 @@ def run(backlog: backlogs.Backlog, size: int, environment: dict[str, str]) -> st
             return f"{on_disk >> 10} KiB on disk, peak memory {watch.most >> 20} MiB, drain CPU {cpu:.2f} s"
 
 
+def end_backlogs_that_cannot_be_consumed() -> None:
+    """Commits and cancels messages during a memory alarm, which must still block other publishes with those headers."""
+    prepared, size = backlogs.Prepared(), 1_000
+    with Cluster(None, 1) as cluster:
+        prepared.fill(node := cluster.nodes[0], size)
+        with Bulk(node) as client:
+            backlogs.Delayed().publish_timed(client, 0, lambda _: 0)
+            client.publish("later", "backlog", range(2), lambda n: {"message_id": str(n), "headers": {"x-delay": backlogs.HOUR}})
+        node.kill()
+        cluster.run(node, **TOO_LITTLE)
+        eventually("alarmed", lambda: node.get("/api/nodes")["nodes"][0]["alarms"] and node.queue("staging")["messages"] == size)
+        with Bulk(node) as client:
+            client.publish("later", "backlog", range(1), lambda _: {"message_id": "0", "headers": {"x-scheduled": "cancel"}})
+        node.warren("scheduled", "cancel", "later", "1")
+        prepared.commit(node, range(2))
+        prepared.check(sorted(prepared.drain(node, size)), size)
+        with Bulk(node) as client, contextlib.suppress(TimeoutError):
+            client.socket.settimeout(1)
+            client.publish("", "backlog", range(1), lambda _: {"message_id": "0", "headers": {"x-prepared": "commit"}})
+            raise RuntimeError("a publish to an ordinary queue has passed the alarm")
+
+
 def main() -> None:
     """Runs the features that the command line names."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -54,6 +78,7 @@ def main() -> None:
     parser.add_argument("--messages", type=int, default=100_000)
     parser.add_argument("--compare", action="store_true", help="also run with enough memory")
     options = parser.parse_args()
+    end_backlogs_that_cannot_be_consumed()
     for name in options.features:
         for environment in [TOO_LITTLE, {}][: 1 + options.compare]:
             print(f"{name}: {run(backlogs.FEATURES[name], options.messages, environment)}", flush=True)

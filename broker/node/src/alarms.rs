@@ -94,7 +94,7 @@ fn reason(membership: &Membership, own: &[String]) -> Option<Arc<str>> {
     let low = |alarm: &str| raised.iter().any(|raised| raised == alarm);
     match (low(MEMORY), low(DISK)) {
         (true, true) => Some("low on memory & disk".into()),
-        (true, false) => Some("low on memory".into()),
+        (true, false) => Some(warren_broker::alarm::LOW_ON_MEMORY.into()),
         (false, true) => Some("low on disk".into()),
         (false, false) => None,
     }

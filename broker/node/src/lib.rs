@@ -378,7 +378,8 @@ async fn serve(
         shards.clone(),
         links_stop.clone(),
     ));
-    let prepared = tokio::spawn(warren_prepared::supervise(membership.clone(), connector, links_stop.clone()));
+    let prepared =
+        tokio::spawn(warren_prepared::supervise(membership.clone(), connector, node.blocked(), links_stop.clone()));
     let listening: Vec<_> = amqp_listeners
         .into_iter()
         .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))

@@ -125,7 +125,13 @@ impl RequestChannel {
     /// See [`Self::publish`].
     pub async fn publish_all(&mut self, publishes: &[Publish]) -> Result<Published, PublishError> {
         publishes.iter().try_for_each(|publish| self.check_size(publish)).map_err(ChannelError::from)?;
-        alarm::check(self.context.broker())?;
+        let frees_memory = |it: &Publish| {
+            self.channel.frees_memory(&self.context, (it.exchange.as_str(), it.routing_key.as_str()), &it.properties)
+        };
+        match alarm::check(self.context.broker()) {
+            Err(blocked) if blocked.is_memory_only() && publishes.iter().all(frees_memory) => {}
+            checked => checked?,
+        }
         self.channel.enable_confirms()?;
         let mut batch = Batch::new(publishes);
         let results = self.run(|channel, context, results| channel.publish_batch(context, results, &mut batch)).await?;

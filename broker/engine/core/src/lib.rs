@@ -61,6 +61,7 @@ pub mod scram;
 pub mod shard;
 pub mod sites;
 pub mod spill;
+pub mod staging;
 mod throttle;
 pub mod traces;
 pub mod transfer;

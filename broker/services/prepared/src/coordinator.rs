@@ -3,13 +3,16 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::{Method, ShortStr, basic, confirm, queue};
 use warren_amqp_client::{CHANNEL, Client, Turn, Uri};
+use warren_broker::staging::HELD;
 use warren_links::Connector;
 use warren_membership::Membership;
 use warren_policy::Prepared;
@@ -40,8 +43,9 @@ const WELL: Duration = Duration::from_secs(10);
 const USUAL: u32 = 5;
 /// The least time between two warnings about messages.
 const QUIET: Duration = Duration::from_secs(60);
-/// Added to a queue's name: the queue where operators find undecided messages.
-pub(crate) const HELD: &str = ".held";
+
+/// The reason why publishers are blocked, if they are.
+pub type Alarm = watch::Receiver<Option<Arc<str>>>;
 
 /// A queue for prepared messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +69,13 @@ impl fmt::Display for Plan {
 }
 
 /// Runs the coordinator until `stop`.
-pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector, stop: CancellationToken) {
+pub(crate) async fn run(
+    plan: Plan,
+    membership: Membership,
+    connector: Connector,
+    alarm: Alarm,
+    stop: CancellationToken,
+) {
     let (mut failures, mut wait) = (0_u32, RECONNECT_DELAY);
     while !stop.is_cancelled() {
         let begun = Instant::now();
@@ -74,7 +84,7 @@ pub(crate) async fn run(plan: Plan, membership: Membership, connector: Connector
             () = stop.cancelled() => return,
         };
         let ran = match opened {
-            Ok(client) => Run::new(&plan, &membership, client).run(&stop).await,
+            Ok(client) => Run::new(&plan, &membership, client).run(&alarm, &stop).await,
             Err(error) => Err(error),
         };
         let Err(error) = ran else { return };
@@ -135,7 +145,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn run(mut self, stop: &CancellationToken) -> Result<(), Failure> {
+    async fn run(mut self, alarm: &Alarm, stop: &CancellationToken) -> Result<(), Failure> {
         info!(of = %self.plan, exchange = self.plan.settings.exchange, "prepared-message coordinator running");
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -146,6 +156,9 @@ impl<'a> Run<'a> {
                 if drained_by.is_none() || matches!(event, Event::Answer { .. } | Event::Returned(_)) {
                     self.take(event);
                 }
+            }
+            if alarm.borrow().is_some() {
+                self.undecided.alarmed(Instant::now());
             }
             if drained_by.is_none() {
                 self.act();

@@ -22,4 +22,5 @@ mod read_progress;
 mod supervisor;
 mod undecided;
 
+pub use coordinator::Alarm;
 pub use supervisor::supervise;

@@ -6,7 +6,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
 /// The routing key that a prepared message is to have.
 const ROUTING_KEY: &str = "x-routing-key";
 /// A decision, or the mark of a question.
-const PREPARED: &str = "x-prepared";
+const PREPARED: &str = warren_broker::staging::HEADER;
 /// The number of a question.
 const CHECK: &str = "x-check";
 /// Why a message is held for an operator.

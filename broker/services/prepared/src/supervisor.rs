@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use warren_catalog::{Queue, State};
+use warren_broker::staging;
+use warren_catalog::State;
 use warren_links::Connector;
 use warren_membership::{Membership, clock};
-use warren_policy::{Prepared, QueueType};
 use warren_replication::types::Process;
 
-use super::coordinator::{self, HELD, Plan};
+use super::coordinator::{self, Alarm, Plan};
 
 /// The least time between two looks, so that a busy catalog does not cause one for every change.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ struct Running {
 }
 
 /// Keeps the coordinators that the catalog wants on this node running, until `stop`.
-pub async fn supervise(membership: Membership, connector: Connector, stop: CancellationToken) {
+pub async fn supervise(membership: Membership, connector: Connector, alarm: Alarm, stop: CancellationToken) {
     let mut running: Vec<Running> = Vec::new();
     let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
     while !stop.is_cancelled() {
@@ -48,7 +48,8 @@ pub async fn supervise(membership: Membership, connector: Connector, stop: Cance
         }
         running.extend(wanted.into_values().map(|plan| {
             let stop = CancellationToken::new();
-            let task = coordinator::run(plan.clone(), membership.clone(), connector.clone(), stop.clone());
+            let task =
+                coordinator::run(plan.clone(), membership.clone(), connector.clone(), alarm.clone(), stop.clone());
             Running { plan, stop, task: tokio::spawn(task) }
         }));
         tokio::select! {
@@ -78,17 +79,9 @@ fn wanted(catalog: &State, me: Process) -> BTreeMap<(String, String), Plan> {
         .queues()
         .filter(|(id, queue)| queue.assignment.leader == Some(me) && catalog.partitioning(*id).count() == 1);
     led.filter_map(|(_, queue)| {
-        let policy = policies.matching(&queue.vhost, &queue.name, queue.kind()).next()?;
-        let settings = policy.prepared.clone().filter(|settings| is_for(settings, queue))?;
+        let settings = staging::settings(catalog, queue)?.clone();
         let plan = Plan { vhost: queue.vhost.clone(), queue: queue.name.clone(), settings };
         Some((plan.key(), plan))
     })
     .collect()
-}
-
-/// Whether a queue is one for prepared messages if its policy has these settings. The policy's
-/// pattern may also match the queues that the broker itself publishes to.
-fn is_for(settings: &Prepared, queue: &Queue) -> bool {
-    let lasts = queue.durable && !queue.auto_delete && queue.exclusive.is_none() && queue.waiting_room_of.is_none();
-    lasts && queue.kind() != QueueType::Stream && queue.name != settings.check_queue && !queue.name.ends_with(HELD)
 }

@@ -126,6 +126,8 @@ pub(crate) struct Undecided {
     settled: Instant,
     /// The time up to which the queue has been read.
     seen: Instant,
+    /// Until this time, a resource alarm may be the reason why a message is undecided.
+    excused: Instant,
 }
 
 impl Undecided {
@@ -146,6 +148,7 @@ impl Undecided {
             returned: now,
             settled: now + UNSETTLED,
             seen: now,
+            excused: now,
         }
     }
 
@@ -156,6 +159,12 @@ impl Undecided {
         if self.seen >= self.returned + UNSETTLED {
             self.parked.forget_returned();
         }
+    }
+
+    /// A resource alarm may be blocking the decisions. Until one interval after it, each message gets only its first
+    /// check-back, and no `end` action applies.
+    pub(crate) fn alarmed(&mut self, now: Instant) {
+        self.excused = now + self.interval();
     }
 
     /// Whether anything depends on how far the queue has been read.
@@ -311,11 +320,15 @@ impl Undecided {
         self.due.first().is_some_and(|(due, _)| *due <= self.seen).then(|| self.due.pop_first())?.map(|(_, tag)| tag)
     }
 
-    /// The purpose of a message's next publish. `None`: it is done.
+    /// The purpose of a message's next publish. `None`: it is done, or has to wait.
     fn purpose(&mut self, tag: u64) -> Option<Purpose> {
         let Prepared { checks, end, .. } = self.settings;
         let held = self.held.get_mut(&tag)?;
         held.due = None;
+        if held.outcome.is_none() && self.seen < self.excused && (held.asked > 0 || checks == 0) {
+            self.wake(tag, self.excused);
+            return None;
+        }
         if held.outcome.is_none() && held.asked < checks {
             return Some(Purpose::Question(held.asked + 1));
         }
@@ -383,6 +396,11 @@ impl Undecided {
         }
         self.done.push_back(tag);
         self.done.extend(held.decision);
+        // The tables of a full room take tens of megabytes.
+        if self.held.is_empty() && self.held.capacity() > self.room.messages / 16 {
+            self.held.shrink_to_fit();
+            self.ids.shrink_to_fit();
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use warren_broker::direct::Address;
 use warren_broker::mqtt::Audience;
 use warren_broker::operations::{Destinations, OperationError, Publishing};
 use warren_broker::routing::copies;
+use warren_broker::{alarm, staging};
 use warren_convert::amqp091::schedule;
 use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
@@ -89,6 +90,16 @@ impl Channel {
     /// Confirms a publish even if one of its queues is deleted meanwhile, so that a departing subscriber does not fail it.
     pub fn ignore_deleted_queues(&mut self) {
         self.ignores_deleted_queues = true;
+    }
+
+    /// Whether a publish to this exchange and routing key [frees memory](alarm::frees_memory). That includes all publishes
+    /// of a staging queue's coordinator, which carries out the decisions.
+    #[must_use]
+    pub fn frees_memory(&self, ctx: &Context, address: (&str, &str), properties: &Bytes) -> bool {
+        let catalog = ctx.broker().catalog();
+        let is_staging = |id| catalog.queue(id).is_some_and(|queue| staging::settings(&catalog, queue).is_some());
+        ctx.access.is_link() && self.consumers.values().any(|consumer| is_staging(consumer.queue))
+            || alarm::frees_memory(&catalog, &ctx.access.vhost, address, properties)
     }
 
     /// Routes a message and sends it to its queues, or adds it to the transaction. There is no reply.

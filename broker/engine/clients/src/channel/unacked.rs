@@ -7,6 +7,9 @@ use warren_replication::types::{Offset, QueueId};
 
 use crate::error::ChannelError;
 
+/// The capacity that a channel keeps after a burst, in messages.
+const MAX_SPARE: usize = 16_384;
+
 /// A message that the client holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Held {
@@ -191,6 +194,9 @@ impl Unacked {
         }
         if self.entries.len() > 64 && self.counts.all < self.entries.len() / 2 {
             self.entries.retain(|(_, held)| held.is_some());
+        }
+        if self.entries.capacity() > MAX_SPARE + 4 * self.entries.len() {
+            self.entries.shrink_to(2 * self.entries.len());
         }
     }
 }

@@ -26,8 +26,8 @@ use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents, next_queue_events};
 use crate::mailbox::{self, Request};
 use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
-use alarm::Alarm;
 pub use alarm::AlarmNotice;
+use alarm::{Alarm, Publishes};
 pub use closing::ClosingConnection;
 pub use heartbeat::Heartbeat;
 use idle::IdleDetector;
@@ -36,8 +36,6 @@ pub use token::RenewalError;
 
 /// The longest interval between the ticks of a connection without heartbeats.
 const MAX_TICK: Duration = Duration::from_secs(30);
-/// How often to check whether a blocked client has disconnected.
-const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reason to log for a client that is found disconnected after an [`Event::Probe`].
 pub const LEFT_WHILE_BLOCKED: &str = "client disconnected during a resource alarm; its blocked publishes are discarded";
@@ -152,7 +150,7 @@ impl Connection {
     /// Waits for the next event. Cancel safe.
     pub async fn next_event(&mut self) -> Event {
         loop {
-            let probe = self.alarm.blocks().then(|| Instant::now() + PROBE_INTERVAL);
+            let probe = self.alarm.next_probe();
             let has_room = self.has_room(self.pending);
             let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
             return tokio::select! {
@@ -167,7 +165,10 @@ impl Connection {
                 reply = next_reply(&mut context.inbox), if has_room && context.inbox.is_some() => Event::DirectReply(reply),
                 Ok(()) = alarm.changed() => Event::Alarm,
                 () = end_of(&mut context.pause), if context.pause.is_some() => Event::Alarm,
-                () = sleep_until(probe) => Event::Probe,
+                () = sleep_until(probe) => {
+                    alarm.on_probe();
+                    Event::Probe
+                }
                 _ = ticks.tick() => Event::Tick,
                 () = sleep_until(context.next_timeout_check) => {
                     context.next_timeout_check = None;
@@ -244,7 +245,16 @@ impl Connection {
     /// Marks the client as a publisher, which alarms block. Call it when a publish begins to arrive.
     #[inline]
     pub fn mark_publisher(&mut self) {
-        self.alarm.is_publisher = true;
+        self.alarm.publishes = Publishes::Any;
+    }
+
+    /// Like [`Self::mark_publisher`], but a memory alarm does not block the client as long as `frees_memory` has been true
+    /// for all of its publishes. See [`Channel::frees_memory`].
+    #[inline]
+    pub fn mark_publish(&mut self, frees_memory: impl FnOnce(&Context) -> bool) {
+        if self.alarm.publishes != Publishes::Any {
+            self.alarm.publishes = if frees_memory(&self.context) { Publishes::FreeingMemory } else { Publishes::Any };
+        }
     }
 
     /// Takes the notification about an alarm that the client is due, if any. Call it at the end of each turn.

@@ -10,6 +10,7 @@ mod topology;
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp::{Arguments as _, MethodId, Payload, basic};
 use warren_broker::direct::Reply as DirectReply;
@@ -62,6 +63,12 @@ impl Channel {
 
     pub(crate) fn deferred_bytes(&self) -> usize {
         self.deferred_bytes
+    }
+
+    /// Whether the publish whose header has these properties frees memory.
+    pub(crate) fn frees_memory(&self, ctx: &Context, properties: &Bytes) -> bool {
+        let Incoming::Header(method) = &self.incoming else { return false };
+        self.inner.frees_memory(ctx, (method.exchange.as_str(), method.routing_key.as_str()), properties)
     }
 
     pub(crate) fn on_frame(&mut self, ctx: &mut Context, out: &mut Output, payload: Payload) -> Result<(), Fault> {

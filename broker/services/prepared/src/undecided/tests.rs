@@ -299,3 +299,23 @@ fn a_parked_message_with_the_id_of_an_earlier_one_is_held_when_it_returns() {
     let Some(Step::Publish(ticket, _)) = undecided.next(now) else { unreachable!() };
     assert_eq!(ticket, Ticket { tag: 4, purpose: Purpose::Hold(AMBIGUOUS) });
 }
+
+#[test]
+fn an_alarm_uses_up_no_check_backs_and_ends_no_message() {
+    let start = Instant::now();
+    let mut undecided = Undecided::new(settings(), Room { messages: 10, bytes: 1_000 }, start);
+    undecided.prepared(1, id(1), start);
+    let mut published = Vec::new();
+    for nth in 1..=20 {
+        let now = start + INTERVAL * nth;
+        if nth <= 10 {
+            undecided.alarmed(now);
+        }
+        undecided.read_up_to(now);
+        while let Some(Step::Publish(ticket, _)) = undecided.next(now) {
+            published.push((nth, matches!(ticket.purpose, Purpose::Question(_))));
+            undecided.answered(ticket, true, now);
+        }
+    }
+    assert_eq!(published, [(1, true), (11, true), (12, true), (13, false)]);
+}

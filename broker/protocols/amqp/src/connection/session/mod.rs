@@ -189,8 +189,9 @@ impl Session {
                 self.on_connection_frame(payload)?;
                 continue;
             }
-            if matches!(payload, Payload::Header(_)) {
-                self.connection.mark_publisher();
+            if let Payload::Header(header) = &payload {
+                let open = || self.channels.get(&channel).and_then(Slot::as_open);
+                self.connection.mark_publish(|ctx| open().is_some_and(|it| it.frees_memory(ctx, &header.properties)));
             }
             self.on_channel_frame(channel, payload)?;
         }
