@@ -148,8 +148,14 @@ class Maintenance(unittest.TestCase):
     def test_a_node_in_maintenance_is_not_advertised(self):
         with KafkaCluster("control.socket=ctl.sock", nodes=2) as cluster, tempfile.TemporaryDirectory() as links:
             (ctl := pathlib.Path(links, "rabbitmq-upgrade")).symlink_to(WARREN)
-            admin = AdminClient(cluster.config({"bootstrap.servers": cluster.address(cluster.nodes[0])}))
             environment = {"WARREN_CONTROL__SOCKET": str(cluster.nodes[1].folder / "ctl.sock")}
+
+            def advertised():
+                # A real client may ask any node, including the one that refuses connections.
+                with Client(cluster.address(cluster.nodes[0])) as client:
+                    return struct.unpack_from(">i", client.call(3, 1, array()))[0]
+
+            eventually("both advertised", lambda: advertised() == 2)
             for command, brokers in ("drain", 1), ("revive", 2):
                 subprocess.run([ctl, command], env=environment, check=True, stdout=subprocess.DEVNULL)
-                eventually(command, lambda expected=brokers: len(admin.list_topics(timeout=5).brokers) == expected)
+                eventually(command, lambda expected=brokers: advertised() == expected)
