@@ -426,6 +426,11 @@ bench-scale-out: build ## Benchmark message groups against a plain queue, and a 
 	@deploy/prerequisites.sh python
 	WARREN="$(WARREN)" "$$(tests/pika/python.sh)" tests/pika/scale_out.py groups partitions
 
+.PHONY: bench-neighbours
+bench-neighbours: build ## Measure a tenant's confirm latency beside another's expensive patterns (CASES="alone flood", OPTIONS="--nodes 3")
+	@deploy/prerequisites.sh python
+	tests/kafka/run.sh "$(WARREN)" neighbours.py $(CASES) $(OPTIONS)
+
 .PHONY: drills-versus
 drills-versus: build ## Compare failovers of Warren and RabbitMQ (installs rabbitmq-server)
 	@deploy/prerequisites.sh python
