@@ -75,7 +75,7 @@ pub use crate::gossip::Load;
 pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
 pub use crate::recover::{Recovery, recovery};
-pub use crate::usage::Usage;
+pub use crate::usage::{QuotaReport, QuotaUse, Usage};
 pub use crate::view::{NodeView, RaftRole};
 
 /// Is notified of changes of the catalog. Called in log order, from one task, under a read lock of

@@ -1,5 +1,6 @@
 """A client of one protocol cannot change, reach or overload what its permissions do not cover."""
 
+import base64
 import pathlib
 import re
 import struct
@@ -7,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import urllib.request
 
 import pika
 from cluster import PATIENCE, WARREN, eventually
@@ -120,6 +122,20 @@ class Guards(unittest.TestCase):
             ("IncrementalAlterConfigs", "audited", "guest", "done"),
             ("DeleteGroups", "billing", "guest", "done"),
             ("DeleteTopics", "audited", "guest", "done")])
+
+    def test_http_changes_the_offsets_of_a_group_only_with_the_permission_for_its_id(self):
+        self.cluster.create("guarded")
+        self.commit("accounting", "guarded")
+        self.user("operator", "^$", "^$", "^guarded$")
+        self.cluster.put("/api/users/operator", {"password": "secret", "tags": "management"})
+        headers = {"Authorization": "Basic " + base64.b64encode(b"operator:secret").decode(), "Content-Type": "application/json"}
+        group = self.node.http + "/api/consumer-groups/%2F/accounting"
+        reset = urllib.request.Request(group + "/reset", b'{"to": "latest"}', headers)
+        delete = urllib.request.Request(group, None, headers, method="DELETE")
+        for request, granted in (reset, ("^$", "^$", ".*")), (delete, ("^accounting$", "^$", ".*")):
+            self.assertRaisesRegex(OSError, "401", urllib.request.urlopen, request)
+            self.cluster.put("/api/permissions/%2F/operator", dict(zip(("configure", "write", "read"), granted, strict=True)))
+            urllib.request.urlopen(request).close()
 
     def test_repeated_items_are_answered_once(self):
         self.cluster.create("repeated")

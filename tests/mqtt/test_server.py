@@ -201,6 +201,19 @@ class Server(OnOneNode):
         t.connect().publish("secret", b"revoked")
         t.assert_drained(owner)
 
+    def test_a_narrower_permission_ends_a_running_subscriber(self):
+        for qos in 0, 1:
+            client = self.t.connect(login=self.restrict("narrowed", ".*", ".*")).subscribe("secret", qos)
+            self.restrict("narrowed", ".*", "^other$")
+            self.t.connect().publish("secret", b"revoked")
+            self.assert_closed(client, 0x87)
+        t, login = self.t, self.restrict("narrowed", ".*", ".*")
+        client = t.session(login=login).subscribe("secret").subscribe(t.topic)
+        self.restrict("narrowed", ".*", "topic$")
+        t.connect().publish("secret", b"revoked")
+        self.assert_closed(client, 0x87)
+        t.assert_drained(t.session(login=login, present=True))
+
     def test_an_http_backend_decides_each_step(self):
         t, login = self.t, ("web", password("web"))
         client = t.session(login=login, will={"topic": t.topic, "payload": b"will"}).subscribe(t.topic, 2).subscribe("$share/g/remote")

@@ -15,15 +15,13 @@ use warren_catalog::State;
 use warren_clients::Clients;
 use warren_clients::listener::{self, Handler};
 use warren_links::OwnBroker;
-use warren_membership::{Load, Usage, clock};
+use warren_membership::{Load, clock};
 use warren_service::Cluster;
 
 use super::handle::Node;
 
 /// How often the node's load is reported.
 const LOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the usage of connection and channel limits is checked.
-const USAGE_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the node checks that it is in contact with its cluster.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the node must be without a lease before it redirects links. An overloaded machine can lose its lease briefly.
@@ -56,20 +54,6 @@ pub(super) async fn report_load(node: Arc<Node>) {
         ticks.tick().await;
         let queues_led = node.membership.state().led_by(node.membership.process().node) as u64;
         node.membership.set_load(Load { queues_led, connections: node.registry.connections() as u64 });
-    }
-}
-
-/// Gossips the connections and channels on this node that count against cluster-wide limits.
-pub(super) async fn report_usage(node: Arc<Node>) {
-    let mut ticks = tokio::time::interval(USAGE_INTERVAL);
-    let mut reported = Usage::default();
-    loop {
-        ticks.tick().await;
-        let usage = node.registry.usage(&*node);
-        if usage != reported {
-            node.membership.set_usage(usage.clone());
-            reported = usage;
-        }
     }
 }
 

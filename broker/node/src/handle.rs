@@ -324,6 +324,8 @@ impl Cluster for Node {
             commits: self.shards.commit_stats(),
             resources: *self.resources.borrow(),
             spilled: warren_broker::spill::spilled_bytes(),
+            quotas: self.registry.quotas().reports(),
+            longest_turn: self.shards.longest_turn(),
             scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),

@@ -31,6 +31,7 @@ mod rules;
 mod services;
 mod settings;
 mod tasks;
+mod usage;
 
 use std::io;
 use std::net::SocketAddr;
@@ -360,7 +361,7 @@ async fn serve(
 
     tasks.spawn(file_limit::watch(config.clone(), Arc::clone(&client_layer), short_of_files));
     tasks.spawn(clients::report_load(Arc::clone(&node)));
-    tasks.spawn(clients::report_usage(Arc::clone(&node)));
+    tasks.spawn(usage::report(Arc::clone(&node)));
     tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
     tasks.spawn(clients::redirect_links(Arc::clone(&node)));
     tasks.spawn(mqtt.clone().run());
@@ -378,8 +379,10 @@ async fn serve(
         shards.clone(),
         links_stop.clone(),
     ));
+    let (alarm, registry) = (node.blocked(), Arc::clone(&node.registry));
+    let is_blocked = Arc::new(move |vhost: &str| alarm.borrow().is_some() || registry.quotas().is_exhausted(vhost));
     let prepared =
-        tokio::spawn(warren_prepared::supervise(membership.clone(), connector, node.blocked(), links_stop.clone()));
+        tokio::spawn(warren_prepared::supervise(membership.clone(), connector, is_blocked, links_stop.clone()));
     let listening: Vec<_> = amqp_listeners
         .into_iter()
         .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))

@@ -43,6 +43,7 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
             ..warren_replication::settings::Settings::default()
         },
         keys: warren_convert::keys::KEYS,
+        has_jobs: true,
         selects: warren_convert::select::evaluate,
         lease: config.cluster.lease.micros(),
         drain_timeout: told.drain_timeout.micros(),

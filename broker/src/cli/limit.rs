@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use warren_http_client::model::LimitsRow;
 
 use super::client::{Client, encode};
 use super::{CliError, output};
@@ -16,6 +17,11 @@ pub(super) enum Limit {
         name: String,
         /// The limits as JSON, such as `{"max-connections": 100}`. A negative number removes a limit.
         definition: String,
+    },
+    /// Show the limits, and the current use of those that form the quota.
+    Show {
+        /// The name of the user or virtual host.
+        name: String,
     },
     /// Remove all limits.
     #[command(alias = "clear")]
@@ -35,6 +41,14 @@ impl Limit {
                 })?;
                 client.put::<()>(&format!("{place}/{}", encode(name)), &definition)?;
                 output::say(&format!("limits of {name} are set"))
+            }
+            Self::Show { name } => {
+                let rows: Vec<LimitsRow> = client.get(&format!("{place}/{}", encode(name)), &[])?;
+                output::show(rows.into_iter().next().unwrap_or_default(), |LimitsRow { value, usage }| {
+                    let used = |name: &str| usage.get(name).map(u64::to_string).unwrap_or_default();
+                    let rows = value.iter().map(|(name, limit)| [name.clone(), limit.to_string(), used(name)]);
+                    output::table(["limit", "value", "used"], rows)
+                })
             }
             Self::Delete { name } => {
                 client.delete::<()>(&format!("{place}/{}", encode(name)), &[])?;

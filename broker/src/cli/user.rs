@@ -47,7 +47,8 @@ pub(super) enum Action {
         /// The user's name.
         name: String,
     },
-    /// Limit a user's connections (max-connections) and channels (max-channels).
+    /// Limit a user's connections and channels (max-connections, max-channels), or set a quota (max-publish-rate,
+    /// max-publish-byte-rate).
     Limit {
         #[command(subcommand)]
         limit: Limit,

@@ -1,8 +1,8 @@
 //! Dispatches each command to the method that applies it.
 
-use super::State;
 use super::command::{Change, Command, Outcome};
 use super::refusal::Refusal;
+use super::{Quota, State};
 
 impl State {
     pub(super) fn apply_into(&mut self, command: &Command, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
@@ -65,8 +65,12 @@ impl State {
             Command::Resign { queue, epoch, version, live, released } => {
                 self.resign(*queue, (*epoch, *version), live, *released, changes)
             }
-            Command::LimitVhost { name, limits } => self.limit_vhost(name, *limits, changes),
-            Command::LimitUser { name, limits } => self.limit_user(name, *limits, changes),
+            Command::LimitVhost { name, limits } => self.limit_vhost(name, limits.with(Quota::default()), changes),
+            Command::LimitUser { name, limits } => self.limit_user(name, limits.with(Quota::default()), changes),
+            Command::LimitVhostWithQuota { name, limits, quota } => {
+                self.limit_vhost(name, limits.with(*quota), changes)
+            }
+            Command::LimitUserWithQuota { name, limits, quota } => self.limit_user(name, limits.with(*quota), changes),
             Command::SetTopicPermissions { user, vhost, exchange, permissions } => {
                 self.set_topic_permissions(user, vhost, exchange, permissions, changes)
             }

@@ -348,14 +348,14 @@ pub enum Command {
         /// The leaving node. It must not be the leader's.
         node: NodeId,
     },
-    /// Replaces a vhost's limits.
+    /// Replaces a vhost's limits, and removes its quota.
     LimitVhost {
         /// Its name.
         name: String,
         /// The new limits; they replace all of the old ones.
         limits: VhostLimits,
     },
-    /// Replaces a user's limits.
+    /// Replaces a user's limits, and removes its quota.
     LimitUser {
         /// Its name.
         name: String,
@@ -495,6 +495,24 @@ pub enum Command {
     },
     /// Sets and removes single policies. Since version 9.
     ChangePolicies(crate::PolicyChange),
+    /// Replaces a vhost's limits and quota; see [`VhostLimits::command`]. Since version 9.
+    LimitVhostWithQuota {
+        /// Its name.
+        name: String,
+        /// The limits other than the quota.
+        limits: VhostLimits,
+        /// The quota.
+        quota: crate::Quota,
+    },
+    /// Replaces a user's limits and quota; see [`UserLimits::command`]. Since version 9.
+    LimitUserWithQuota {
+        /// Its name.
+        name: String,
+        /// The limits other than the quota.
+        limits: UserLimits,
+        /// The quota.
+        quota: crate::Quota,
+    },
 }
 
 /// The outcome of a command that was accepted.

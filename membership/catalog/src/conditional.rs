@@ -53,11 +53,13 @@ impl State {
         let encoded = match subject {
             Subject::Policies => postcard::to_stdvec(&self.policies.revision()),
             Subject::Parameter(key) => postcard::to_stdvec(&self.parameters.get(key)),
-            Subject::User(name) => {
-                postcard::to_stdvec(&self.user(name).map(|user| (&user.password_hash, &user.tags, user.limits)))
-            }
+            Subject::User(name) => postcard::to_stdvec(
+                &self.user(name).map(|user| (&user.password_hash, &user.tags, user.limits, user.limits.quota)),
+            ),
             Subject::Users => postcard::to_stdvec(&self.users),
-            Subject::VhostLimits(name) => postcard::to_stdvec(&self.vhosts.get(name).map(|vhost| vhost.limits)),
+            Subject::VhostLimits(name) => {
+                postcard::to_stdvec(&self.vhosts.get(name).map(|vhost| (vhost.limits, vhost.limits.quota)))
+            }
             Subject::QueueArguments(vhost, name) => {
                 postcard::to_stdvec(&self.queue_named(vhost, name).ok().map(|(id, queue)| (id, &*queue.arguments)))
             }

@@ -90,7 +90,7 @@ pub use conditional::Subject;
 pub use deduplication::Once;
 pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
 pub use kinds::{ExchangeKind, HashOn};
-pub use limits::{UserLimits, VhostLimits};
+pub use limits::{Quota, Tenant, UserLimits, VhostLimits};
 pub use node_names::{resolve_listed, resolve_node};
 pub use nodes::{Addresses, Node, VOTES_ONLY};
 pub use parameters::{ParameterKey, Parameters};

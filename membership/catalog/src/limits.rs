@@ -1,11 +1,77 @@
 //! The limits of vhosts and users. The catalog stores them all, but enforces only the limit of
-//! queues. Connections and channels are counted by the nodes that have them.
+//! queues. The nodes count connections and channels, and enforce quotas.
+
+use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Change, Outcome};
+use super::command::{Change, Command, Outcome};
 use super::refusal::Refusal;
+
+/// The owner of a quota.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Tenant {
+    /// The vhost with this name.
+    Vhost(String),
+    /// The user with this name, in all vhosts together.
+    User(String),
+}
+
+impl Tenant {
+    /// The name of the vhost or the user.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Self::Vhost(name) | Self::User(name)) = self;
+        name
+    }
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Vhost(name) => write!(f, "vhost '{name}'"),
+            Self::User(name) => write!(f, "user '{name}'"),
+        }
+    }
+}
+
+/// The limits on a tenant's publishers on all nodes together; `None` = unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Messages per second.
+    pub max_publish_rate: Option<u64>,
+    /// Bytes per second.
+    pub max_publish_byte_rate: Option<u64>,
+    /// The bytes in one replica of each queue. Only vhosts have this limit.
+    pub max_stored_bytes: Option<u64>,
+}
+
+impl Quota {
+    /// The name of [`Self::max_publish_rate`] in the API.
+    pub const PUBLISH_RATE: &str = "max-publish-rate";
+    /// The name of [`Self::max_publish_byte_rate`] in the API.
+    pub const PUBLISH_BYTE_RATE: &str = "max-publish-byte-rate";
+    /// The name of [`Self::max_stored_bytes`] in the API.
+    pub const STORED_BYTES: &str = "max-stored-bytes";
+
+    /// Whether it limits nothing.
+    #[must_use]
+    pub fn is_unlimited(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The limits with their names.
+    #[must_use]
+    pub const fn named(&self) -> [(&'static str, Option<u64>); 3] {
+        [
+            (Self::PUBLISH_RATE, self.max_publish_rate),
+            (Self::PUBLISH_BYTE_RATE, self.max_publish_byte_rate),
+            (Self::STORED_BYTES, self.max_stored_bytes),
+        ]
+    }
+}
 
 /// A vhost's limits; `None` = unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +81,31 @@ pub struct VhostLimits {
     pub max_connections: Option<u64>,
     /// Queues.
     pub max_queues: Option<u64>,
+    /// Released formats have no room for it, so commands and snapshots carry it separately.
+    #[serde(skip)]
+    pub quota: Quota,
+}
+
+impl VhostLimits {
+    /// The limits that are set, by their names in the API.
+    pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        with_quota([("max-connections", self.max_connections), ("max-queues", self.max_queues)], self.quota)
+    }
+
+    /// The command that gives these limits to a vhost. See [`State::check_quota`].
+    #[must_use]
+    pub fn command(self, name: String) -> Command {
+        match self.quota.is_unlimited() {
+            true => Command::LimitVhost { name, limits: self },
+            false => Command::LimitVhostWithQuota { name, limits: self.with(Quota::default()), quota: self.quota },
+        }
+    }
+
+    /// The same limits with another quota.
+    #[must_use]
+    pub const fn with(self, quota: Quota) -> Self {
+        Self { quota, ..self }
+    }
 }
 
 /// A user's limits; `None` = unlimited.
@@ -25,9 +116,73 @@ pub struct UserLimits {
     pub max_connections: Option<u64>,
     /// Channels on all nodes together.
     pub max_channels: Option<u64>,
+    /// Released formats have no room for it, so commands and snapshots carry it separately.
+    #[serde(skip)]
+    pub quota: Quota,
+}
+
+impl UserLimits {
+    /// The limits that are set, by their names in the API.
+    pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        with_quota([("max-connections", self.max_connections), ("max-channels", self.max_channels)], self.quota)
+    }
+
+    /// The command that gives these limits to a user. See [`State::check_quota`].
+    #[must_use]
+    pub fn command(self, name: String) -> Command {
+        match self.quota.is_unlimited() {
+            true => Command::LimitUser { name, limits: self },
+            false => Command::LimitUserWithQuota { name, limits: self.with(Quota::default()), quota: self.quota },
+        }
+    }
+
+    /// The same limits with another quota.
+    #[must_use]
+    pub const fn with(self, quota: Quota) -> Self {
+        Self { quota, ..self }
+    }
+}
+
+fn with_quota(counts: [(&'static str, Option<u64>); 2], quota: Quota) -> impl Iterator<Item = (&'static str, u64)> {
+    counts.into_iter().chain(quota.named()).filter_map(|(name, limit)| Some((name, limit?)))
 }
 
 impl State {
+    /// The quotas that limit anything.
+    #[must_use]
+    pub fn quotas(&self) -> BTreeMap<Tenant, Quota> {
+        let vhosts = self.vhosts.iter().filter(|(_, vhost)| !vhost.limits.quota.is_unlimited());
+        let users = self.users.iter().filter(|(_, user)| !user.limits.quota.is_unlimited());
+        let vhosts = vhosts.map(|(name, vhost)| (Tenant::Vhost(name.clone()), vhost.limits.quota));
+        vhosts.chain(users.map(|(name, user)| (Tenant::User(name.clone()), user.limits.quota))).collect()
+    }
+
+    /// Adds the quotas that were stored after the rest of the state.
+    #[must_use]
+    pub(crate) fn with_quotas(mut self, quotas: BTreeMap<Tenant, Quota>) -> Self {
+        for (tenant, quota) in quotas {
+            let slot = match tenant {
+                Tenant::Vhost(name) => self.vhosts.get_mut(&name).map(|vhost| &mut vhost.limits.quota),
+                Tenant::User(name) => self.users.get_mut(&name).map(|user| &mut user.limits.quota),
+            };
+            if let Some(slot) = slot {
+                *slot = quota;
+            }
+        }
+        self
+    }
+
+    /// Checks that a command with this quota may be proposed.
+    ///
+    /// # Errors
+    /// It limits something, and a node runs a release that cannot decode the command.
+    pub fn check_quota(&self, quota: Quota) -> Result<(), Refusal> {
+        if quota.is_unlimited() || self.has_quotas() {
+            return Ok(());
+        }
+        Err(Refusal::Argument("quotas can be set once all nodes are upgraded".to_owned()))
+    }
+
     pub(super) fn limit_vhost(
         &mut self,
         name: &str,
@@ -50,6 +205,21 @@ impl State {
         user.limits = limits;
         changes.push(Change::Users);
         Ok(Outcome::Done)
+    }
+
+    /// Checks that the vhost has room for the hidden queue of a new exchange. Hidden queues have an allowance of their own,
+    /// which is as large as `max-queues`.
+    ///
+    /// # Errors
+    /// The vhost does not exist, or has reached the limit.
+    pub fn check_room_for_hidden(&self, vhost: &str, exchange: &str) -> Result<(), Refusal> {
+        let known = self.vhost(vhost)?;
+        let hidden =
+            || known.exchanges.values().filter(|it| it.delay_queue().or(it.history()).is_some()).count() as u64;
+        match known.limits.max_queues.filter(|limit| hidden() >= *limit) {
+            Some(limit) => Err(Refusal::QueueLimit { vhost: vhost.to_owned(), queue: exchange.to_owned(), limit }),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the vhost has room for a new queue. As in RabbitMQ, the limit does not apply to

@@ -8,12 +8,14 @@ const FORMAT_1: u8 = 1;
 const FORMAT_2: u8 = 2;
 /// The same, followed by the parts that exist since cluster version 8.
 const FORMAT_3: u8 = 3;
+/// The same, followed by the quotas, which exist since cluster version 9.
+const FORMAT_4: u8 = 4;
 
 /// Why a snapshot cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The snapshot is empty, or a newer version wrote it.
-    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} to {FORMAT_3}")]
+    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} to {FORMAT_4}")]
     UnknownFormat(Option<u8>),
     /// The data does not match its format.
     #[error(transparent)]
@@ -25,7 +27,11 @@ pub enum SnapshotError {
 /// # Errors
 /// If serialization fails.
 pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
+    let quotas = state.quotas();
     Ok(match (state.since_one(), state.since_eight()) {
+        (Some(one), eight) if !quotas.is_empty() => {
+            postcard::to_stdvec(&(FORMAT_4, state, one, eight.unwrap_or_default(), quotas))?
+        }
         (Some(one), Some(eight)) => postcard::to_stdvec(&(FORMAT_3, state, one, eight))?,
         (Some(one), None) => postcard::to_stdvec(&(FORMAT_2, state, one))?,
         (None, _) => postcard::to_stdvec(&(FORMAT_1, state))?,
@@ -46,6 +52,10 @@ pub fn decode(data: &[u8]) -> Result<State, SnapshotError> {
         Some((&FORMAT_3, all)) => {
             let (state, since_one, since_eight): (State, _, _) = postcard::from_bytes(all)?;
             state.with(since_one).with_eight(since_eight)
+        }
+        Some((&FORMAT_4, all)) => {
+            let (state, since_one, since_eight, quotas): (State, _, _, _) = postcard::from_bytes(all)?;
+            state.with(since_one).with_eight(since_eight).with_quotas(quotas)
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };

@@ -23,7 +23,7 @@ use super::unclean::Takeover;
 /// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
 /// message groups and partitions, moves of replicas between nodes, patterns in PCRE syntax, commands for
 /// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4,
-/// conditional commands, taps, separate limits for the buffers of links, and `min-in-sync` for quorum queues and streams.
+/// conditional commands, quotas, taps, separate limits for the buffers of links, and `min-in-sync` for quorum queues and streams.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -120,6 +120,11 @@ impl State {
     /// Whether every node knows [`crate::Command::Conditional`] and [`crate::Command::ChangePolicies`].
     #[must_use]
     pub const fn has_atomic_updates(&self) -> bool {
+        self.version >= 9
+    }
+
+    /// Whether every node knows the commands with [quotas](crate::Quota).
+    pub(crate) const fn has_quotas(&self) -> bool {
         self.version >= 9
     }
 

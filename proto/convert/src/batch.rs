@@ -1,6 +1,10 @@
 //! Batches, which a stream stores as their producers sent them.
 
+use warren_kafka::batch::Batch;
 use warren_message::{Format, Malformed, Message};
+
+/// The most messages in a small batch.
+const MAX_SMALL: u64 = 8_192;
 
 /// The single messages of a batch, each with the distance of its offset from the batch's first.
 ///
@@ -11,5 +15,17 @@ pub fn split(message: &Message) -> Result<Vec<(u32, Message)>, Malformed> {
         Format::KAFKA_BATCH => crate::kafka::split(message),
         Format::STREAM_BATCH => crate::stream::split(message),
         _ => Err(Malformed("unknown format of a batch")),
+    }
+}
+
+/// Whether the message is a batch that takes long to [`split`], in total or for its stored size. Finding out costs no more
+/// than decompressing a small batch.
+#[must_use]
+pub fn is_large(message: &Message) -> bool {
+    match message.envelope.format() {
+        _ if !message.envelope.is_batch() => false,
+        _ if message.span() > MAX_SMALL => true,
+        Format::KAFKA_BATCH => Batch::parse(message.body.clone()).is_ok_and(|batch| batch.is_large()),
+        _ => crate::stream::is_large(message),
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, Value as Header};
 use warren_amqp10::section::{header, property};
 use warren_amqp10::{Sections, Value as Amqp10};
+use warren_kafka::compression::small_size;
 use warren_message::{Format, GROUP_HEADER, Message};
 use warren_selector::{Field, Selector, Value};
 
@@ -15,8 +16,8 @@ const DEFAULT_PRIORITY: u8 = 4;
 /// The bytes of a message that one step of a selector searches or converts.
 const BYTES_PER_STEP: usize = 4;
 
-/// Whether a message matches, or any message of a batch. `now` is in milliseconds since 1970. An unreadable batch
-/// matches, so that it reaches the consumer's node, which reports it.
+/// Whether a message matches, or any message of a batch. `now` is in milliseconds since 1970. A batch that is
+/// [large](batch::is_large) or unreadable matches, so that it reaches the consumer's node, which filters or reports it.
 #[must_use]
 pub fn matches(selector: &Selector, message: &Message, now: u64) -> bool {
     evaluate(selector, message, now, &mut 0)
@@ -35,6 +36,10 @@ pub fn evaluate(selector: &Selector, message: &Message, now: u64, steps: &mut us
         selector.evaluate(&values, now, steps)
     };
     match message.envelope.format() {
+        _ if batch::is_large(message) => {
+            *steps += small_size(message.body.len()) / BYTES_PER_STEP;
+            true
+        }
         _ if message.envelope.is_batch() => batch::split(message).ok().is_none_or(|all| {
             *steps += all.iter().map(|(_, message)| message.weight()).sum::<usize>() / BYTES_PER_STEP;
             all.iter().any(|(_, message)| evaluate(selector, message, now, steps))

@@ -4,7 +4,7 @@
 //! them: either one sub-batch, or messages that a publisher sent in a row.
 
 use bytes::Bytes;
-use warren_kafka::compression::Compression;
+use warren_kafka::compression::{Compression, DecompressError, small_size};
 use warren_message::{Envelope, Format, Malformed, Message};
 use warren_stream::entry::{Entry, entries};
 
@@ -34,6 +34,15 @@ pub(crate) fn split(batch: &Message) -> Result<Vec<(u32, Message)>, Malformed> {
         _ => Err(MALFORMED),
     };
     (0..batch.span() as u32).map(message).collect()
+}
+
+/// See [`crate::batch::is_large`].
+pub(crate) fn is_large(batch: &Message) -> bool {
+    let Some(Ok(Entry { sub_batch: Some(header), data, .. })) = entries(&batch.body).next() else { return false };
+    let codec = Compression::from_code(header.codec).filter(|codec| *codec != Compression::None);
+    codec.is_some_and(|codec| {
+        matches!(codec.decompress(data, small_size(data.len())), Err(DecompressError::TooLarge(_)))
+    })
 }
 
 #[cfg(test)]

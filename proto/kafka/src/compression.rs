@@ -33,6 +33,12 @@ pub enum DecompressError {
 const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const FRAMED_SNAPPY_MAGIC: &[u8] = b"\xff\x06\0\0sNaPpY";
 
+/// The decompressed size up to which this many compressed bytes are cheap to unpack: 64 times as many, and at most 2 MiB.
+#[must_use]
+pub fn small_size(compressed: usize) -> usize {
+    compressed.saturating_mul(64).min(2 << 20)
+}
+
 impl Compression {
     /// All codecs, in the order of their codes.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];

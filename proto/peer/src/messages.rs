@@ -49,7 +49,8 @@ pub fn weight(message: &QueueMessage) -> usize {
             ToLeader::Block(published) => published.block.as_bytes().len() + published.runs.len() * 4,
             ToLeader::Claim { consumers, held, .. } => consumers.len() * 2 * MESSAGE + held.len() * ROW,
             ToLeader::Named { named, .. } => match &**named {
-                NamedRequest::StorePosition { name, position, .. } => {
+                NamedRequest::StorePosition { name, position, .. }
+                | NamedRequest::StorePositionAs { name, position, .. } => {
                     name.len() + position.as_ref().map_or(0, |(_, metadata)| metadata.len())
                 }
                 NamedRequest::RestoreKeys(keys) => size_of_val(&keys[..]),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::{Part, Producer};
-use warren_replication::positions::StoredPosition;
+use warren_replication::positions::{Author, StoredPosition};
 use warren_replication::producers::Verdict;
 use warren_replication::types::Offset;
 
@@ -47,6 +47,21 @@ pub enum NamedRequest {
     Restore(Bytes),
     /// Adds deduplication keys from a backup, each with its expiry in milliseconds since 1970. Requires storage format 4.
     RestoreKeys(Vec<(u128, u64)>),
+    /// Like `StorePosition`, subject to the author's rights and share of the names. Requires storage format 4.
+    StorePositionAs {
+        /// The consumer.
+        name: Bytes,
+        /// The condition on the newest position that the author's role can see.
+        expected: Expected,
+        /// The next offset to read, and metadata. `None` removes the position.
+        position: Option<(Offset, Bytes)>,
+        /// Who asks.
+        author: Author,
+    },
+    /// Looks up a position, unless a mere reader has stored it. Requires storage format 4.
+    GroupPosition(Bytes),
+    /// Asks for the size of the table of positions. Requires storage format 4.
+    PositionTotals,
 }
 
 /// The condition for storing a position.
@@ -98,11 +113,38 @@ pub enum NamedAnswer {
     /// The position is not the expected one.
     Conflict,
     /// The positions that were found.
-    Positions(Vec<(Bytes, StoredPosition)>),
+    Positions(#[serde(with = "without_authors")] Vec<(Bytes, StoredPosition)>),
     /// The producers that were found.
     Producers(Vec<ProducerInfo>),
     /// The decision on a message, or on the beginning of a transaction.
     Verdict(Verdict),
     /// The stream's bounds.
     Bounds(Bounds),
+    /// The position belongs to a group, and the author is a mere reader.
+    Protected,
+    /// The size of the table of positions.
+    PositionTotals {
+        /// Their number.
+        count: u64,
+        /// The bytes of their metadata.
+        bytes: u64,
+    },
+}
+
+/// The encoding of positions that nodes with storage format 3 expect. Only leaders need the authors.
+mod without_authors {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::{Author, Bytes, Offset, StoredPosition};
+
+    pub(super) fn serialize<S: Serializer>(all: &[(Bytes, StoredPosition)], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(all.iter().map(|(name, it)| (name, it.offset, &it.metadata, it.time)))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Bytes, StoredPosition)>, D::Error> {
+        let position = |(name, offset, metadata, time)| {
+            (name, StoredPosition { offset, metadata, time, author: Author::default() })
+        };
+        Ok(Vec::<(Bytes, Offset, Bytes, u64)>::deserialize(from)?.into_iter().map(position).collect())
+    }
 }

@@ -1,5 +1,6 @@
 //! The next entry, for which a leader gathers proposals, and how long it does so.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -18,6 +19,8 @@ use crate::types::{Index, Moment, Offset, Process, Session};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct EntryBuilder {
     pub(crate) records: Vec<Record>,
+    /// The index in `records` of each position's note.
+    positions: BTreeMap<Bytes, usize>,
     /// The first messages.
     pub(crate) blocks: Vec<Block>,
     /// The messages after the blocks.
@@ -225,7 +228,27 @@ impl EntryBuilder {
 
     pub(crate) fn note(&mut self, note: Note) {
         self.bytes += note.weight();
+        // Only the last of an entry's positions with one name has an effect.
+        if let Note::Position { name, .. } = &note {
+            let nth = *self.positions.entry(name.clone()).or_insert(self.records.len());
+            if let Some(Record::Note(earlier)) = self.records.get_mut(nth) {
+                self.bytes -= std::mem::replace(earlier, note).weight();
+                return;
+            }
+        }
         self.records.push(Record::Note(note));
+    }
+
+    /// The position that this entry stores or removes under a name, if it does.
+    pub(crate) fn position(&self, name: &[u8]) -> Option<&Record> {
+        self.records.get(*self.positions.get(name)?)
+    }
+
+    /// Makes the entry non-empty, so that its commit answers a request.
+    pub(crate) fn flush(&mut self) {
+        if self.records.last() != Some(&Record::Watermark(Offset(0))) {
+            self.watermark(Offset(0));
+        }
     }
 
     pub(crate) fn watermark(&mut self, offset: Offset) {

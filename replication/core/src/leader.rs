@@ -213,7 +213,7 @@ impl Leader {
             Proposal::Note(note) => self.note(note),
             Proposal::Keys { keys, most } => self.builder.keys(keys, most),
             // A watermark never falls, so this record changes nothing.
-            Proposal::Flush => self.builder.watermark(Offset(0)),
+            Proposal::Flush => self.builder.flush(),
             Proposal::Watermark(offset) => self.builder.watermark(offset),
             Proposal::EndSession(session) => {
                 if self.appended.get(&session).is_some() {

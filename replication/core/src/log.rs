@@ -8,8 +8,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::marks::{Mark, Marks};
+use crate::notes::Note;
 use crate::ranges::RangeSet;
-use crate::record::{self, Entry};
+use crate::record::{self, Entry, Record};
 use crate::types::{Epoch, Index, Offset, Position};
 
 /// An entry that is not applied yet.
@@ -270,7 +271,7 @@ impl Log {
         self.grown_bytes += bytes.len() as u64;
         self.grown_entries += 1;
         self.held += bytes.len();
-        self.bytes += bytes.len() as u64;
+        self.bytes += counted_size(&entry, bytes.len());
         self.pending.push_back(Pending { entry, body: Body::Whole(bytes), end: self.bytes });
     }
 
@@ -467,6 +468,20 @@ impl Log {
         self.marks.release(index);
         Some(index)
     }
+}
+
+/// The bytes of an entry that count as the size of the log. Those that readers cause by storing or asking for positions
+/// do not, or a reader could make a stream's size limit remove messages.
+fn counted_size(entry: &Entry, size: usize) -> u64 {
+    let (mut positions, mut has_others) = (0, entry.messages > 0 || entry.records.is_empty());
+    for record in &entry.records {
+        match record {
+            Record::Note(note @ Note::Position { .. }) => positions += note.weight(),
+            Record::Watermark(Offset(0)) | Record::Note(Note::MaxTimestamp(_) | Note::Counters(_)) => {}
+            _ => has_others = true,
+        }
+    }
+    if has_others { size.saturating_sub(positions) as u64 } else { 0 }
 }
 
 /// The first position of the epoch that the index belongs to.

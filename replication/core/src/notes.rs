@@ -142,6 +142,8 @@ struct QueueNotes {
     positions: Positions,
     /// The first offsets of aborted transactions, by producer and marker.
     aborted: BTreeMap<(u64, Offset), Offset>,
+    /// Their producers, by marker.
+    abort_markers: BTreeMap<u64, u64>,
     max_timestamp: Option<u64>,
     recipients: Option<Recipients>,
     exemption: Option<Exemption>,
@@ -300,6 +302,12 @@ impl Notes {
         self.queue.counters.is_none() && *self == Self::default()
     }
 
+    /// The approximate bytes that the tables of producers, positions and aborted transactions take in a checkpoint.
+    pub(crate) fn table_bytes(&self) -> usize {
+        let QueueNotes { producers, positions, aborted, .. } = &self.queue;
+        producers.count() * 48 + positions.iter().len() * 48 + positions.metadata_bytes() + aborted.len() * 16
+    }
+
     /// The notes that are about no message.
     pub(crate) fn without_messages(&self) -> Self {
         Self { queue: self.queue.clone(), ..Self::default() }
@@ -335,7 +343,10 @@ impl Notes {
             Note::Purges(purges) => self.queue.purges.clone_from(purges),
             Note::Producer { name, state } => self.queue.producers.set(name, state.clone()),
             Note::Position { name, position } => self.queue.positions.set(name, position.as_ref()),
-            Note::Aborted { producer, first, marker } => drop(self.queue.aborted.insert((*producer, *marker), *first)),
+            Note::Aborted { producer, first, marker } => {
+                self.queue.aborted.insert((*producer, *marker), *first);
+                self.queue.abort_markers.insert(marker.0, *producer);
+            }
             Note::MaxTimestamp(time) => self.queue.max_timestamp = Some(*time),
             Note::Recipients(recipients) => self.queue.recipients = Some(recipients.clone()),
         }
@@ -353,7 +364,9 @@ impl Notes {
     /// Ends all notes on these messages.
     pub(crate) fn settled(&mut self, offsets: Range<u64>) {
         if !self.queue.aborted.is_empty() {
-            self.queue.aborted.retain(|(_, marker), _| !offsets.contains(&marker.0));
+            for (marker, producer) in self.queue.abort_markers.extract_if(offsets.clone(), |_, _| true) {
+                self.queue.aborted.remove(&(producer, Offset(marker)));
+            }
         }
         self.forget(offsets);
     }
@@ -402,7 +415,12 @@ mod tests {
             Note::Producer { name: "q".into(), state: None },
             Note::Position {
                 name: "c".into(),
-                position: Some(StoredPosition { offset: Offset(0), metadata: "m".into(), time: 5 }),
+                position: Some(StoredPosition {
+                    offset: Offset(0),
+                    metadata: "m".into(),
+                    time: 5,
+                    author: crate::positions::Author::named("u", crate::positions::Role::Group),
+                }),
             },
             Note::Aborted { producer: 4, first: Offset(5), marker: Offset(12) },
             Note::MaxTimestamp(77),

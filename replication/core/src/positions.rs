@@ -1,6 +1,7 @@
 //! The stored positions of named consumers (§4.10).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::Offset;
 
 /// Where a consumer or a group continues.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StoredPosition {
     /// The next offset to read. It is not checked against the log.
     pub offset: Offset,
@@ -16,12 +17,55 @@ pub struct StoredPosition {
     pub metadata: Bytes,
     /// When the leader stored it, in milliseconds since 1970.
     pub time: u64,
+    /// Who has stored it. Any value but the default requires storage format 4.
+    pub author: Author,
+}
+
+/// The origin of a position.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Author {
+    /// A hash of the name of the user who has created the position; 0 if that is unknown.
+    pub user: u32,
+    /// The right by which it was written.
+    pub role: Role,
+}
+
+/// The right by which a position is written. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Role {
+    /// The user has the permission for the position's name, or is unknown.
+    #[default]
+    Permitted = 0,
+    /// The user may only read the stream. Groups ignore such a position.
+    Reader = 1,
+    /// A Kafka group has committed it. A mere reader cannot change it.
+    Group = 2,
+}
+
+impl Author {
+    /// The user with this name.
+    #[must_use]
+    pub fn named(user: &str, role: Role) -> Self {
+        Self { user: crc_fast::crc32_iscsi(user.as_bytes()).max(1), role }
+    }
+
+    /// The author that a position has after `self` overwrites it; `None` if that is not allowed.
+    #[must_use]
+    pub const fn over(self, before: Self) -> Option<Self> {
+        match (self.role, before.role) {
+            (Role::Reader, Role::Group) => None,
+            (_, Role::Group) => Some(before),
+            (role, _) => Some(Self { role, ..before }),
+        }
+    }
 }
 
 /// The positions of a queue, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Positions {
     by_name: BTreeMap<Bytes, StoredPosition>,
+    /// The number of positions of each [`Author::user`] that has any.
+    by_user: BTreeMap<u32, usize>,
     metadata_bytes: usize,
 }
 
@@ -42,6 +86,12 @@ impl Positions {
         self.by_name.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(prefix))
     }
 
+    /// The number of positions that this [user](Author::user) has created.
+    #[must_use]
+    pub fn created_by(&self, user: u32) -> usize {
+        self.by_user.get(&user).copied().unwrap_or(0)
+    }
+
     /// The size of all metadata, in bytes.
     #[must_use]
     pub fn metadata_bytes(&self) -> usize {
@@ -50,10 +100,20 @@ impl Positions {
 
     pub(crate) fn set(&mut self, name: &Bytes, position: Option<&StoredPosition>) {
         let before = match position {
-            Some(position) => self.by_name.insert(name.clone(), position.clone()),
+            Some(position) => {
+                self.metadata_bytes += position.metadata.len();
+                *self.by_user.entry(position.author.user).or_default() += 1;
+                self.by_name.insert(name.clone(), position.clone())
+            }
             None => self.by_name.remove(name),
         };
-        self.metadata_bytes += position.map_or(0, |it| it.metadata.len());
-        self.metadata_bytes -= before.map_or(0, |it| it.metadata.len());
+        let Some(before) = before else { return };
+        self.metadata_bytes -= before.metadata.len();
+        if let Entry::Occupied(mut count) = self.by_user.entry(before.author.user) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
     }
 }

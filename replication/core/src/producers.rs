@@ -12,8 +12,11 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::notes::Note;
 use crate::types::Offset;
 
-/// The most producers that a queue remembers. A new one replaces the one that has been idle longest.
+/// The most [numbered](Producer::numbered) producers that a queue remembers. Kafka's producers get a new number whenever
+/// they start, so most are never used again.
 pub const MAX_PRODUCERS: usize = 16_384;
+/// The same for producers that have chosen their names, and that may return after any time.
+pub const MAX_NAMED_PRODUCERS: usize = 65_536;
 /// The most open transactions. Their producers are never replaced.
 pub const MAX_TRANSACTIONS: usize = MAX_PRODUCERS / 2;
 
@@ -178,6 +181,7 @@ pub struct Producers {
     /// The first offsets of open transactions.
     unstable: BTreeSet<Offset>,
     open: usize,
+    numbered: usize,
 }
 
 impl Producers {
@@ -190,6 +194,12 @@ impl Producers {
     /// All producers, by ascending name.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &ProducerState)> {
         self.states.iter()
+    }
+
+    /// The number of producers.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.states.len()
     }
 
     /// The lowest offset of a message in an open transaction.
@@ -210,6 +220,7 @@ impl Producers {
         self.update(name, |known| *known = state.unwrap_or_default());
         if is_removed {
             self.states.remove(name);
+            self.numbered -= usize::from(is_numbered(name));
         }
     }
 
@@ -217,7 +228,10 @@ impl Producers {
         let state = match self.states.get_mut(name) {
             Some(state) => state,
             // The name is copied, because a slice would keep its whole message in memory.
-            None => self.states.entry(Bytes::copy_from_slice(name)).or_default(),
+            None => {
+                self.numbered += usize::from(is_numbered(name));
+                self.states.entry(Bytes::copy_from_slice(name)).or_default()
+            }
         };
         let (was_open, since) = (state.open.is_some(), state.open_since());
         let result = change(state);
@@ -293,19 +307,28 @@ impl Producers {
         })
     }
 
-    /// Forgets the idlest producers if there are too many, and returns their names. A sixteenth goes at once, so that
-    /// the search is rare.
+    /// Forgets the idlest producers of a kind that has too many, and returns their names. A sixteenth goes at once, so
+    /// that the search is rare.
     pub(crate) fn evict(&mut self) -> Vec<Bytes> {
-        if self.states.len() <= MAX_PRODUCERS {
-            return Vec::new();
-        }
-        let idle = self.states.iter().filter(|(_, state)| state.open.is_none());
-        let mut idle: Vec<(u64, Bytes)> = idle.map(|(name, state)| (state.active_at, name.clone())).collect();
+        let kinds = [(true, self.numbered, MAX_PRODUCERS), (false, self.named(), MAX_NAMED_PRODUCERS)];
+        let Some((kind, count, max)) = kinds.into_iter().find(|(_, count, max)| count > max) else { return Vec::new() };
+        let idle = self.states.iter().filter(|(name, state)| state.open.is_none() && is_numbered(name) == kind);
+        let mut idle: Vec<(u64, &Bytes)> = idle.map(|(name, state)| (state.active_at, name)).collect();
         idle.sort_unstable();
-        idle.truncate(self.states.len() - MAX_PRODUCERS + MAX_PRODUCERS / 16);
-        idle.iter().for_each(|(_, name)| drop(self.states.remove(name)));
-        idle.into_iter().map(|(_, name)| name).collect()
+        let evicted: Vec<Bytes> = idle.into_iter().take(count - max + max / 16).map(|(_, name)| name.clone()).collect();
+        evicted.iter().for_each(|name| self.set(name, None));
+        evicted
     }
+
+    /// The number of producers that have chosen their names.
+    #[must_use]
+    pub fn named(&self) -> usize {
+        self.count() - self.numbered
+    }
+}
+
+fn is_numbered(name: &[u8]) -> bool {
+    Producer::number_of(name).is_some()
 }
 
 #[cfg(test)]

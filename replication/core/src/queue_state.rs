@@ -124,7 +124,9 @@ impl QueueState {
 
     /// Roughly the encoded size in bytes of the parts that grow with a backlog.
     pub(crate) fn approximate_size(&self) -> u64 {
-        (self.keys.len() * 24 + self.counts.len() * 8 + (self.live.fragments() + self.expiring.fragments()) * 4) as u64
+        let fragments = self.live.fragments() + self.expiring.fragments();
+        (self.keys.len() * 24 + self.counts.len() * 8 + fragments * 4 + self.notes().map_or(0, Notes::table_bytes))
+            as u64
     }
 
     /// The queue state at the base of a log, where everything before is settled. Sessions, the

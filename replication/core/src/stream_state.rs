@@ -160,7 +160,12 @@ mod tests {
     fn parts_round_trip_and_invalid_input_is_an_error() {
         let position = |nth: u64| Note::Position {
             name: nth.to_string().into(),
-            position: Some(StoredPosition { offset: Offset(nth), metadata: vec![7; 100_000].into(), time: 5 }),
+            position: Some(StoredPosition {
+                offset: Offset(nth),
+                metadata: vec![7; 100_000].into(),
+                time: 5,
+                ..Default::default()
+            }),
         };
         let state = StreamState { next: Offset(9), deleted: 2..4, live: 5, notes: (0..7).map(position).collect() };
         let encode = |state: &StreamState| {

@@ -141,19 +141,6 @@ def subscribes(name: str, needs: list, link, foreign=OK, **options) -> Row:
     return row(name, needs, link, foreign, **{"changes": "queues consumers"} | options)
 
 
-def disconnecting(link):
-    """Closes the connection after a refusal, which deletes its exclusive queues."""
-
-    def act(t) -> None:
-        try:
-            link(t)
-        except wire.Closed:
-            client(t).close()
-            raise
-
-    return act
-
-
 def by_key(exchange: str, key: str = "k") -> list:
     """The exchange is checked when the link is attached, and the routing key for each message."""
     return write(exchange) + write(exchange, key=key, error=REJECTED)
@@ -187,7 +174,8 @@ ROWS = [
       for each in (
         publishes(f"Target {form}", DEFAULT_EXCHANGE, send(sender(f"{prefix}q", kind)), OK),
         publishes(f"Target {form} (new)", DEFAULT_EXCHANGE + configure("new"), send(sender(f"{prefix}new", kind)), OK),
-        subscribes(f"Source {form}", read("q"), receiver(f"{prefix}q", kind), changes="consumers"))),
+        subscribes(f"Source {form}", read("q"), receiver(f"{prefix}q", kind), changes="consumers"),
+        subscribes(f"Source {form} (new)", configure("new") + read("new"), receiver(f"{prefix}new", kind)))),
     publishes("Target /exchanges/", by_key("x"), send(sender("/exchanges/x/k")), NOT_FOUND),
     publishes("Target /exchanges/ (without a key)", write("y"), send(sender("/exchanges/y")), NOT_FOUND),
     publishes("Target /exchanges/ (with x-cc)", by_key("x") + by_key("x", "cc")[1:],
@@ -211,18 +199,18 @@ ROWS = [
     row("Source /queues/ (browser)", read("q"), receive(receiver("/queues/q", distribution=wire.Symbol("copy"))), NOT_FOUND),
     row("Source /amq/queue/NAME", read("q"), receive(receiver("/amq/queue/q")), NOT_FOUND),
     row("Source JMS TemporaryQueue", read("q"), receive(receiver("q", "temporary-queue")), NOT_FOUND),
-    subscribes("Source /topic/KEY (then disconnecting)", everything(GENERATED) + TOPIC_READ,
-               disconnecting(receiver("/topic/k"))),
-    subscribes("Source /exchange/NAME/KEY (then disconnecting)", everything(GENERATED) + topic(read, "x", "k"),
-               disconnecting(receiver("/exchange/x/k")), NOT_FOUND),
-    subscribes("Source JMS Topic (then disconnecting)", everything(GENERATED) + TOPIC_READ,
-               disconnecting(receiver("k", "topic"))),
-    subscribes("Source JMS TemporaryTopic (then disconnecting)", everything(GENERATED) + TOPIC_READ,
-               disconnecting(receiver("k", "temporary-topic"))),
+    subscribes("Source /topic/KEY", everything(GENERATED) + TOPIC_READ, receiver("/topic/k")),
+    subscribes("Source /exchange/NAME/KEY", everything(GENERATED) + topic(read, "x", "k"), receiver("/exchange/x/k"), NOT_FOUND),
+    subscribes("Source JMS Topic", everything(GENERATED) + TOPIC_READ, receiver("k", "topic")),
+    subscribes("Source JMS TemporaryTopic", everything(GENERATED) + TOPIC_READ, receiver("k", "temporary-topic")),
     subscribes("Source JMS Topic (resuming a subscription)", everything(SUBSCRIPTION) + TOPIC_READ, durable,
                given=(subscription,), changes="consumers"),
-    subscribes("Source dynamic (then disconnecting)", configure(GENERATED) + read(GENERATED),
-               disconnecting(receiver(None, dynamic=True))),
+    subscribes("Source JMS Topic (durable)", everything(SUBSCRIPTION) + TOPIC_READ, durable),
+    subscribes("Source JMS Topic (shared)", everything("jms.shared.sub") + TOPIC_READ,
+               receiver("k", "topic shared global", attach={"name": "sub"})),
+    subscribes("Source JMS Topic (changing a subscription)", everything(SUBSCRIPTION) + topic(read, "amq.topic", "new"),
+               receiver("new", "topic", durable=2, attach={"name": "sub"}), given=(subscription,)),
+    subscribes("Source dynamic", configure(GENERATED) + read(GENERATED), receiver(None, dynamic=True)),
     row("Source dynamic (direct replies)", [], receiver(None, "rabbitmq:volatile-queue", dynamic=True), OK),
     row("Source none (unsubscribing)", configure(SUBSCRIPTION), unsubscribe, NOT_FOUND, given=(subscription,),
         changes="queues"),

@@ -125,6 +125,8 @@ def rows(version: int) -> list[Row]:
 
     direct = once(lambda t: subscribe(clean(t), "k", 0))
     listening = {qos: subscribed("k", qos) for qos in (1, 2)}
+    # A connection ends when one of its subscriptions is no longer permitted.
+    revoked = NOT_AUTHORIZED if is_v5 else "closed"
     subscription = functools.partial(row, refused=NOT_AUTHORIZED if is_v5 else 0x80)
     return [
         row("CONNECT", ACCESS, clean, OK, refused=rejected, changes="sessions"),
@@ -134,6 +136,9 @@ def rows(version: int) -> list[Row]:
             changes="messages retained"),
         row("CONNECT (resuming a session)", SUBSCRIBE + read(QUEUE, error=rejected), resume_subscription, "new session",
             refused="removed", given=(left,), disturbs="subscriptions bindings consumers"),
+        # Without the permission to write, the subscription is still permitted.
+        row("CONNECT (resuming with a subscription that must be removed)", read(QUEUE) + write(QUEUE, error=OK), resume, OK,
+            refused=rejected, given=(left,), changes="subscriptions", disturbs="consumers"),
         row("CONNECT (replacing another user's session)", configure(QUEUE), resume, OK, refused=rejected,
             given=(lambda t: subscribe(guest(t, "c", clean=False, session_expiry=600), "k", 1),), changes="sessions queues"),
         row("PINGREQ", [], lambda t: ping(clean(t)), OK),
@@ -143,6 +148,8 @@ def rows(version: int) -> list[Row]:
           for qos, name in enumerate(("PUBLISH (QoS 0)", "PUBLISH (QoS 1)", "PUBLISH, PUBREL (QoS 2)"))),
         row("PUBLISH (on an open connection)", PUBLISH, lambda t: publish(session(t), 1), OK,
             given=(lambda t: publish(session(t), 1),), changes="messages"),
+        row("PUBLISH, PUBREL (QoS 2, persistent)", PUBLISH + configure(QUEUE) + read(QUEUE), lambda t: publish(session(t), 2),
+            OK, given=(session,), changes="messages"),
         *(row(f"PUBLISH (retained, QoS {qos})", PUBLISH, lambda t, qos=qos: publish(clean(t), qos, retain=True), OK,
               changes="messages retained") for qos in (0, 1)),
         row("PUBLISH (deleting a retained message)", PUBLISH,
@@ -155,14 +162,22 @@ def rows(version: int) -> list[Row]:
         subscription("SUBSCRIBE (retained)", SUBSCRIBE, receive_retained, HIDDEN, given=(retain,)),
         subscription("SUBSCRIBE (QoS 1)", SUBSCRIBE + everything(QUEUE), lambda t: subscribe(clean(t), "k", 1), OK,
                      changes="subscriptions queues bindings"),
+        subscription("SUBSCRIBE (persistent)", SUBSCRIBE + everything(QUEUE), subscribed(), OK, given=(session,),
+                     changes="subscriptions queues bindings"),
+        subscription("SUBSCRIBE (shared)", SUBSCRIBE + everything(QUEUE) + everything(GROUP_QUEUE), subscribed(SHARED), OK,
+                     given=(session,), changes="subscriptions queues bindings"),
+        subscription("SUBSCRIBE (persistent, with a queue)", read("amq.topic", error=revoked) + read("amq.topic", key="k")
+                     + read("amq.topic", key="first", error=revoked) + read(QUEUE) + write(QUEUE), subscribed(), OK,
+                     given=(subscribed("first"),), changes="subscriptions bindings", disturbs="consumers"),
         subscription("SUBSCRIBE (joining a group)", SUBSCRIBE + everything(QUEUE) + everything(GROUP_QUEUE),
                      lambda t: subscribe(clean(t), SHARED, 1), OK, given=(lambda t: subscribe(guest(t), SHARED, 1),),
                      changes="subscriptions consumers"),
-        *(row(name, read(QUEUE), receive(qos), OK, given=(listening[qos],), disturbs="messages consumers sessions")
+        *(row(name, SUBSCRIBE + read(QUEUE), receive(qos), OK, given=(listening[qos],), disturbs="messages consumers sessions")
           for name, qos in (("PUBACK", 1), ("PUBREC, PUBCOMP", 2))),
-        row("UNSUBSCRIBE (QoS 0)", [], lambda t: unsubscribe(direct(t), "k"), OK, given=(direct,), changes="subscriptions"),
+        row("UNSUBSCRIBE (QoS 0)", SUBSCRIBE, lambda t: unsubscribe(direct(t), "k"), OK, given=(direct,), changes="subscriptions",
+            disturbs="subscriptions sessions"),
         # A subscription with a queue is a binding of that queue.
-        *(row(f"UNSUBSCRIBE ({text})", write(QUEUE), lambda t, text=text: unsubscribe(session(t), text), OK,
+        *(row(f"UNSUBSCRIBE ({text})", SUBSCRIBE + write(QUEUE), lambda t, text=text: unsubscribe(session(t), text), OK,
               given=(subscribed(text),), changes="subscriptions bindings", disturbs="consumers") for text in ("k", SHARED)),
     ]
 

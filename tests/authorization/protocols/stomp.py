@@ -92,6 +92,7 @@ ROWS = [
 
     row("SEND Queue", configure("q") + DEFAULT_EXCHANGE, send("/queue/q"), OK, changes="messages"),
     row("SEND Queue (without a prefix)", configure("q") + DEFAULT_EXCHANGE, send("q"), OK, changes="messages"),
+    row("SEND Queue (new)", configure("new") + DEFAULT_EXCHANGE, send("/queue/new"), OK, changes="queues messages"),
     row("SEND ExistingQueue", DEFAULT_EXCHANGE, send("/amq/queue/q"), OK, changes="messages"),
     row("SEND ExistingQueue (reply)", DEFAULT_EXCHANGE, send("/reply-queue/q"), OK, changes="messages"),
     row("SEND ExistingQueue (with a temporary queue)", DEFAULT_EXCHANGE + configure("amq.gen-*") + read("amq.gen-*"),
@@ -103,6 +104,7 @@ ROWS = [
     row("SEND Exchange (without a key)", write("y"), send("/exchange/y"), NOT_FOUND, changes="messages"),
 
     row("SUBSCRIBE Queue", configure("q") + read("q"), subscribe("/queue/q"), OK, changes="consumers"),
+    row("SUBSCRIBE Queue (new)", configure("new") + read("new"), subscribe("/queue/new"), OK, changes="queues consumers"),
     row("SUBSCRIBE Queue (new, with a dead-letter exchange)", configure("new") + read("new") + write("y"),
         subscribe("/queue/new", x_dead_letter_exchange="y"), OK, changes="queues consumers"),
     row("SUBSCRIBE ExistingQueue", read("q"), delivered, NOT_FOUND, changes="consumers"),
@@ -111,6 +113,10 @@ ROWS = [
     row("SUBSCRIBE ExistingQueue (next delivery)", read("q"), receive_next, NOT_FOUND, given=(delivered,),
         disturbs="messages consumers"),
     row("SUBSCRIBE Topic", OWN_QUEUE + topic(read, "amq.topic", "k"), subscribe("/topic/k"), OK, changes="queues bindings"),
+    row("SUBSCRIBE Topic (durable)", OWN_QUEUE + topic(read, "amq.topic", "k"), subscribe("/topic/k", **DURABLE), OK,
+        changes="queues bindings"),
+    row("SUBSCRIBE Topic (naming an existing queue)", everything("q") + topic(read, "amq.topic", "other"),
+        subscribe("/topic/other", x_queue_name="q", **DURABLE), OK, changes="bindings consumers"),
     row("SUBSCRIBE Exchange", OWN_QUEUE + topic(read, "x", "k"), subscribe("/exchange/x/k"), NOT_FOUND,
         changes="queues bindings"),
     row("UNSUBSCRIBE", [], frame("UNSUBSCRIBE", id="s"), NO_SUBSCRIPTION, given=(subscribe("/topic/k"),),

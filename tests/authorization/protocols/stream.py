@@ -2,6 +2,7 @@
 
 import functools
 
+import kafka_requests
 from cluster import eventually
 from product import declared, helpers
 from row import ACCESS, OK, Row, configure, once, read, require, write
@@ -102,6 +103,12 @@ def store_offset(name: str):
     return act
 
 
+def store_group_offset(t) -> None:
+    client(t).send("store_offset", "g", "s", u64(41))
+    code, offset = client(t).number("query_offset", "g", "s")
+    require((code, offset) == (wire.OK, 41), "ignored" if code in (REFUSED, wire.OK) else code)
+
+
 declare_publisher = request("declare_publisher", u8(0), "writer", "s")
 
 ROWS = [
@@ -139,5 +146,7 @@ ROWS = [
     row("StoreOffset", read("s"), store_offset("reader"), NO_STREAM, changes="offsets"),
     row("StoreOffset (while subscribed)", read("s"), store_offset("reader"), NO_STREAM, given=(waiting_for_credit,),
         changes="offsets", disturbs="consumers"),
+    row("StoreOffset (of a Kafka group)", read("s", "g"), store_group_offset, NO_STREAM, refused="ignored",
+        given=(kafka_requests.commit("s"),), changes="offsets"),
     row("QueryOffset", read("s"), request("query_offset", "reader", "s"), NO_STREAM, given=(store_offset("reader"),)),
 ]

@@ -63,6 +63,9 @@ pub enum ChannelError {
     /// The transaction exceeds this budget.
     #[error("transaction is larger than {0} bytes")]
     TransactionTooLarge(usize),
+    /// The connection exceeds this budget.
+    #[error("the connection's incomplete messages, open transactions and consumers take more than {0} bytes")]
+    RetainsTooMuch(usize),
     /// A queue rejected a publish of the transaction. The other publishes took effect.
     #[error("partial tx completion")]
     PartialCommit,

@@ -27,6 +27,7 @@ pub mod handshake;
 pub mod listener;
 mod mailbox;
 pub mod net;
+pub mod quota;
 mod registry;
 pub mod report;
 pub mod request;

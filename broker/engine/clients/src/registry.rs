@@ -17,6 +17,7 @@ use warren_membership::Usage;
 
 use crate::error::LimitError;
 use crate::mailbox;
+use crate::quota::Quotas;
 use crate::report::{ConnectionInfo, ConnectionReport, Protocol};
 
 /// The number of closed connections whose names are retained.
@@ -29,6 +30,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Registry {
     state: Mutex<State>,
     counters: Mutex<BTreeMap<&'static str, Arc<SharedCounters>>>,
+    quotas: Quotas,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +60,12 @@ impl Registry {
 
     pub(crate) fn counters_of(&self, protocol: &Protocol) -> Arc<SharedCounters> {
         Arc::clone(self.counters.lock().entry(protocol.metrics_label).or_default())
+    }
+
+    /// The quotas of virtual hosts and users.
+    #[must_use]
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     /// The counters since the node started, by [`Protocol::metrics_label`].
@@ -123,11 +131,14 @@ impl Registry {
         let state = self.state.lock();
         let has_limit = |vhost: &str| catalog.vhost(vhost).is_ok_and(|vhost| vhost.limits.max_connections.is_some());
         let vhosts = state.vhosts.iter().filter(|(vhost, _)| has_limit(vhost));
-        let has_limit = |user: &str| catalog.user(user).is_some_and(|user| user.limits != Default::default());
+        let has_limit = |user: &str| {
+            catalog.user(user).is_some_and(|user| user.limits.max_connections.or(user.limits.max_channels).is_some())
+        };
         let users = state.users.iter().filter(|(user, _)| has_limit(user));
         Usage {
             vhosts: vhosts.map(|(vhost, count)| (vhost.clone(), *count)).collect(),
             users: users.map(|(user, counts)| (user.clone(), *counts)).collect(),
+            ..Usage::default()
         }
     }
 

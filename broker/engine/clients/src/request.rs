@@ -16,10 +16,13 @@ use crate::channel::{Batch, Channel, Confirm, Delete, Delivery, Disposition, Fet
 use crate::clients::Clients;
 use crate::context::{Answer, Context};
 use crate::error::ChannelError;
+use crate::quota::Exceeded;
 use crate::report::{ConnectionInfo, Protocol, Tuning};
 
 /// The number of a request's only channel.
 const CHANNEL: u16 = 1;
+/// The longest time that a request waits for a quota.
+const MAX_QUOTA_WAIT: Duration = Duration::from_secs(1);
 
 /// A channel whose operations are awaited one at a time. Drop it after an error. Dropping it requeues the messages that
 /// were fetched and not settled.
@@ -47,6 +50,9 @@ pub enum PublishError {
     /// The publish was refused or timed out.
     #[error(transparent)]
     Channel(#[from] ChannelError),
+    /// A quota holds the publish back for longer than a request waits.
+    #[error(transparent)]
+    Quota(#[from] Exceeded),
     /// A resource alarm is in effect.
     #[error(transparent)]
     Blocked(#[from] Blocked),
@@ -113,7 +119,7 @@ impl RequestChannel {
     /// Publishes a message and waits for its confirm.
     ///
     /// # Errors
-    /// An alarm is in effect, a queue timed out, or see [`Channel::publish`].
+    /// An alarm or a quota is in effect, a queue timed out, or see [`Channel::publish`].
     pub async fn publish(&mut self, publish: Publish) -> Result<Published, PublishError> {
         self.publish_all(&[publish]).await
     }
@@ -131,6 +137,10 @@ impl RequestChannel {
         match alarm::check(self.context.broker()) {
             Err(blocked) if blocked.is_memory_only() && publishes.iter().all(frees_memory) => {}
             checked => checked?,
+        }
+        if let Some(exceeded) = self.context.account.exceeded(!publishes.iter().all(frees_memory)) {
+            let until = exceeded.until.filter(|_| exceeded.retry_after() <= MAX_QUOTA_WAIT);
+            tokio::time::sleep_until(until.ok_or(exceeded)?).await;
         }
         self.channel.enable_confirms()?;
         let mut batch = Batch::new(publishes);

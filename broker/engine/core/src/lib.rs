@@ -42,6 +42,7 @@ pub mod events;
 pub mod firehose;
 mod first_death;
 pub mod hashes;
+pub mod heavy;
 pub mod history;
 pub mod identity;
 pub mod incidents;

@@ -14,7 +14,7 @@ use warren_queue_messages::{Expected, NamedAnswer, NamedRequest, ProducerInfo, T
 use warren_replication::keys::Key;
 use warren_replication::message::SettleReason;
 use warren_replication::notes::{Note, Notes};
-use warren_replication::positions::StoredPosition;
+use warren_replication::positions::{Author, Role, StoredPosition};
 use warren_replication::producers::{MAX_TRANSACTIONS, ProducerState, Verdict};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
@@ -26,15 +26,13 @@ use crate::leader::Log;
 use crate::outbox::Outboxes;
 use crate::stream::bounds;
 
-/// The most positions that a queue stores.
-const MAX_POSITIONS: usize = 65_536;
+/// The most positions that a queue stores. A user may create half of those that the other users leave.
+const MAX_POSITIONS: usize = 131_072;
 /// The longest name of a position, in bytes.
 const MAX_NAME: usize = 512;
 /// The most metadata of one position, and of all positions of a queue, in bytes.
 const MAX_METADATA: usize = 1 << 20;
 const MAX_TOTAL_METADATA: usize = 64 << 20;
-/// No transaction begins while a stream retains this many aborted ones.
-const MAX_ABORTED: usize = 1 << 18;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Pending {
@@ -70,7 +68,9 @@ impl NamedRequests {
     ) {
         let is_stream = matches!(rules.kind, Kind::Stream { .. });
         let is_supported = match request {
-            NamedRequest::StorePosition { .. } => rules.format_3 && !rules.standby,
+            NamedRequest::StorePosition { .. } | NamedRequest::StorePositionAs { .. } => {
+                rules.format_3 && !rules.standby
+            }
             NamedRequest::Begin(_) | NamedRequest::Truncate(_) | NamedRequest::Restore(_) => {
                 rules.format_3 && !rules.standby && is_stream
             }
@@ -86,7 +86,10 @@ impl NamedRequests {
         };
         let (proposal, outcome) = match request {
             NamedRequest::StorePosition { name, expected, position } => {
-                decided(NamedAnswer::Stored, self.store(&name, expected, position, log))
+                decided(NamedAnswer::Stored, self.store((&name, Author::default()), expected, position, rules, log))
+            }
+            NamedRequest::StorePositionAs { name, expected, position, author } => {
+                decided(NamedAnswer::Stored, self.store((&name, author), expected, position, rules, log))
             }
             NamedRequest::Begin(transaction) => decided(NamedAnswer::Verdict(Verdict::New), begin(transaction, log)),
             NamedRequest::Truncate(before) => (truncate(before, log.queue_state()), Outcome::Query(request)),
@@ -104,24 +107,31 @@ impl NamedRequests {
 
     fn store(
         &self,
-        name: &[u8],
+        (name, author): (&[u8], Author),
         expected: Expected,
         position: Option<(Offset, Bytes)>,
+        rules: &Rules,
         log: &Log<'_>,
     ) -> Result<Note, NamedAnswer> {
-        let newest = || log.replica.newest_position(name).map(|position| position.offset);
+        let newest = log.replica.newest_position(name);
+        let visible = newest.filter(|it| author.role != Role::Group || it.author.role != Role::Reader);
+        let author = newest.map_or(Some(author), |it| author.over(it.author)).ok_or(NamedAnswer::Protected)?;
+        // The entry node may have learned of the format before this one.
+        let author = if rules.format_4 { author } else { Author::default() };
         match expected {
-            Expected::Absent if newest().is_some() => return Err(NamedAnswer::Conflict),
-            Expected::Offset(offset) if newest() != Some(offset) => return Err(NamedAnswer::Conflict),
+            Expected::Absent if visible.is_some() => return Err(NamedAnswer::Conflict),
+            Expected::Offset(offset) if visible.map(|it| it.offset) != Some(offset) => {
+                return Err(NamedAnswer::Conflict);
+            }
             _ => {}
         }
         let all = log.queue_state().notes().map(Notes::positions);
         let exceeds = |(_, metadata): &(Offset, Bytes)| {
-            let before = all.and_then(|all| all.get(name)).map(|position| position.metadata.len());
-            let (count, bytes) = all.map_or((0, 0), |all| (all.iter().len(), all.metadata_bytes()));
-            let grows = metadata.len() > before.unwrap_or(0);
+            let (count, own, bytes) =
+                all.map_or((0, 0, 0), |all| (all.iter().len(), all.created_by(author.user), all.metadata_bytes()));
+            let grows = metadata.len() > newest.map_or(0, |it| it.metadata.len());
             metadata.len() > MAX_METADATA
-                || before.is_none() && count + self.pending.len() >= MAX_POSITIONS
+                || newest.is_none() && count + own + 2 * self.pending.len() >= MAX_POSITIONS
                 || grows && bytes + self.metadata + metadata.len() > MAX_TOTAL_METADATA
         };
         if name.len() > MAX_NAME || position.as_ref().is_some_and(exceeds) {
@@ -132,6 +142,7 @@ impl NamedRequests {
             offset,
             metadata: Bytes::copy_from_slice(&metadata),
             time: log.clock.wall,
+            author,
         };
         Ok(Note::Position { name: Bytes::copy_from_slice(name), position: position.map(stored) })
     }
@@ -158,9 +169,7 @@ impl NamedRequests {
 fn begin(TransactionId { producer, epoch, number }: TransactionId, log: &Log<'_>) -> Result<Note, NamedAnswer> {
     let producers = log.replica.newest_producers().ok_or(NamedAnswer::Unsupported)?;
     let note = producers.begin(Producer::name_of(producer), epoch, number).map_err(NamedAnswer::Verdict)?;
-    let aborted = log.queue_state().notes().map_or(0, Notes::aborted_transactions);
-    let is_full = producers.open_transactions() >= MAX_TRANSACTIONS || aborted >= MAX_ABORTED;
-    if is_full { Err(NamedAnswer::LimitReached) } else { Ok(note) }
+    if producers.open_transactions() >= MAX_TRANSACTIONS { Err(NamedAnswer::LimitReached) } else { Ok(note) }
 }
 
 fn restore(state: &[u8], log: &mut Log<'_>) -> NamedAnswer {
@@ -200,6 +209,14 @@ fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
         NamedRequest::Position(name) => {
             NamedAnswer::Positions(positions.get(&name).cloned().map(|it| (name, it)).into_iter().collect())
         }
+        NamedRequest::GroupPosition(name) => {
+            let found = positions.get(&name).filter(|it| it.author.role != Role::Reader);
+            NamedAnswer::Positions(found.cloned().map(|it| (name, it)).into_iter().collect())
+        }
+        NamedRequest::PositionTotals => NamedAnswer::PositionTotals {
+            count: positions.iter().len() as u64,
+            bytes: positions.metadata_bytes() as u64,
+        },
         NamedRequest::Positions(prefix) => NamedAnswer::Positions(
             positions.with_prefix(&prefix).map(|(name, it)| (name.clone(), it.clone())).collect(),
         ),
@@ -212,6 +229,7 @@ fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
         }
         NamedRequest::Bounds | NamedRequest::Truncate(_) => NamedAnswer::Bounds(bounds(state)),
         NamedRequest::StorePosition { .. }
+        | NamedRequest::StorePositionAs { .. }
         | NamedRequest::Begin(_)
         | NamedRequest::Restore(_)
         | NamedRequest::RestoreKeys(_) => NamedAnswer::Unsupported,

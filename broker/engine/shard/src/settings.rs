@@ -16,6 +16,8 @@ pub struct Settings {
     pub selects: fn(&Selector, &Message, u64, &mut usize) -> bool,
     /// How many steps the selectors and browsers of a queue or stream may take in one turn.
     pub scan_steps: usize,
+    /// Whether the driver runs [jobs](crate::step::Job). Otherwise key compaction unpacks batches within the turn.
+    pub has_jobs: bool,
     /// The number of keys at which a pass of key compaction stops collecting. Each takes up to 75 bytes.
     pub cleaner_keys: usize,
     /// A pass begins when this many bytes were appended since the last one, and at least as many as that one left.
@@ -82,6 +84,7 @@ impl Settings {
             keys: KeyFormat::NONE,
             selects: |selector, _, now, steps| selector.evaluate(&[], now, steps),
             scan_steps: 1 << 20,
+            has_jobs: false,
             cleaner_keys: 400_000,
             cleaner_bytes: 16 << 20,
             cleaner_delay: 15_000_000,

@@ -2,14 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 use warren_queue::{Counts, Queue};
-use warren_replication::replica::{MirrorState, MirrorStatus};
+use warren_replication::notes::Notes;
+use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster_view::ClusterView;
 use crate::local_queue::{Copy, LocalQueue};
 use crate::settings::Settings;
 use crate::sleeper::Sleeper;
-use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
+use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 use crate::stream::Stream;
 use crate::takeover::Waits;
 
@@ -18,6 +19,8 @@ use crate::takeover::Waits;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
     counts: Counts,
+    live_log: u64,
+    tables: Tables,
     deferred: u64,
     groups: u64,
     totals: Totals,
@@ -42,6 +45,8 @@ impl Figures {
         let sites = leader.zip(replica).map(|(leader, replica)| leader.site_statuses(replica.queue_state()));
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
+            live_log: replica.map_or(0, live_log),
+            tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
             deferred: leader.map_or(0, |leader| leader.moves.deferred()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
             totals: replica.map(Totals::of).unwrap_or_default(),
@@ -82,6 +87,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
     local.sleep_on();
     let Figures {
         counts,
+        live_log,
+        tables,
         deferred,
         groups,
         totals,
@@ -164,6 +171,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         ready,
         unacked,
         bytes,
+        stored: bytes.max(live_log),
+        tables,
         deferred,
         groups,
         consumers,
@@ -188,6 +197,19 @@ fn alone(assignment: &Assignment) -> Option<String> {
     assignment
         .lacks_backup()
         .then(|| "no backup is within max-lag: failover is not possible if the leader fails".to_owned())
+}
+
+fn tables(notes: &Notes) -> Tables {
+    let rows = [notes.positions().iter().len(), notes.producers().count(), notes.aborted_transactions()];
+    let [positions, producers, aborted] = rows.map(|rows| u32::try_from(rows).unwrap_or(u32::MAX));
+    Tables { positions, producers, aborted }
+}
+
+/// Estimates the bytes of log that the live messages occupy, assuming that they are as large as the settled ones.
+fn live_log(replica: &Replica) -> u64 {
+    let (live, next) = (replica.queue_state().live(), replica.queue_state().next_offset());
+    let Some((first, bytes, _)) = live.first().and_then(|first| replica.parts(Offset(first)).next()) else { return 0 };
+    bytes / next.0.saturating_sub(first.0).max(1) * live.len()
 }
 
 /// All messages of a stream count as ready, also those that are delivered and not acknowledged.

@@ -2,6 +2,9 @@
 
 mod alarm;
 mod channel;
+mod job;
+
+pub use job::Job;
 mod status;
 mod transfer;
 
@@ -22,7 +25,7 @@ use warren_replication::types::{
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
 pub use channel::{Local, ToChannel};
-pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Totals};
+pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
 pub use warren_queue::{GroupSummary, TopGroups};
 
@@ -275,6 +278,8 @@ pub struct Effects {
     pub transfers: Vec<(QueueId, Transfers)>,
     /// Reads for the store.
     pub reads: Vec<ReadRequest>,
+    /// Work for other threads. There is none unless [`Settings::has_jobs`](crate::settings::Settings::has_jobs) is set.
+    pub jobs: Vec<Job>,
     /// Answers to status queries.
     pub statuses: Vec<(u64, Vec<QueueStatus>)>,
     /// Whether `messages` or `replies` contain anything that needs a lease (§6.7). Then check the

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use fnv::FnvHasher;
 use warren_amqp::ShortStr;
+use warren_broker::heavy;
 use warren_clients::ChannelError;
 use warren_clients::channel::Publish;
 use warren_clients::request::{PublishError, Published, RequestChannel};
@@ -48,20 +49,29 @@ pub(crate) fn find(session: &Session, topic: &str, uuid: Uuid) -> Option<String>
     names.chain([""]).find(|name| id(name) == wanted).map(str::to_owned)
 }
 
-/// Publishes the records of a valid batch, and waits until all of their queues have confirmed them.
-pub(crate) async fn publish(session: &Session, exchange: &str, batch: &Batch) -> Result<(), Failure> {
-    let invalid = |message: &str| Failure::new(ErrorCode::INVALID_RECORD, message);
-    if batch.is_transactional() {
-        return Err(invalid("an exchange cannot take part in a transaction"));
-    }
+fn publishes(exchange: &str, batch: &Batch) -> Result<Vec<Publish>, Failure> {
     let (exchange, records, mut publishes) = (ShortStr::truncated(exchange), batch.records()?, Vec::new());
     for record in records.iter() {
         let record = record?;
-        let routing_key = ShortStr::try_from(records.share(record.key.unwrap_or_default()))
-            .map_err(|_| invalid("the key is a routing key, so it must be UTF-8 of at most 255 bytes"))?;
+        let routing_key = ShortStr::try_from(records.share(record.key.unwrap_or_default())).map_err(|_| {
+            Failure::new(
+                ErrorCode::INVALID_RECORD,
+                "the key is a routing key, so it must be UTF-8 of at most 255 bytes",
+            )
+        })?;
         let (properties, body) = warren_convert::kafka::to_amqp(&records, &record);
         publishes.push(Publish { exchange: exchange.clone(), routing_key, properties, body, mandatory: false });
     }
+    Ok(publishes)
+}
+
+/// Publishes the records of a valid batch, and waits until all of their queues have confirmed them.
+pub(crate) async fn publish(session: &Session, exchange: &str, batch: &Batch) -> Result<(), Failure> {
+    if batch.is_transactional() {
+        return Err(Failure::new(ErrorCode::INVALID_RECORD, "an exchange cannot take part in a transaction"));
+    }
+    let convert = || publishes(exchange, batch);
+    let publishes = if batch.is_large() { heavy::run(convert).await? } else { convert()? };
     let (clients, access) = (Arc::clone(&session.server.clients), session.access.clone());
     let timeout = clients.settings().queue_timeout;
     let mut channel = RequestChannel::open(clients, &PROTOCOL, session.info.name.clone(), access, timeout);

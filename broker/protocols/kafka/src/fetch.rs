@@ -3,16 +3,20 @@
 //! Fetch sessions are declined, so every request names all of its partitions. Leader epochs in requests are not checked,
 //! because any node serves any partition and only committed records are visible.
 
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::time::{Instant, timeout_at};
+use warren_broker::heavy;
 use warren_catalog::Verb;
 use warren_clients::streams::{Fetch, Fetched, Isolation, Offset, Start, Stream, StreamError};
 use warren_convert::kafka::Served;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::fetch::{AbortedTransaction, PartitionData, Request, Response, TopicResponse};
+use warren_message::Format;
 
 use crate::dispatch::Boxed;
 use crate::error::Failure;
@@ -53,7 +57,13 @@ struct Fetching {
 
 type Read = (usize, Boxed<Result<Fetched, StreamError>>);
 
-pub(crate) async fn fetch(Call { session, .. }: Call, request: Request) -> Response {
+pub(crate) async fn fetch(Call { session, .. }: Call, mut request: Request) -> Response {
+    let mut seen = HashSet::new();
+    for wanted in &mut request.topics {
+        let topic = Arc::new((wanted.topic.clone(), wanted.topic_id));
+        wanted.partitions.retain(|partition| seen.insert((Arc::clone(&topic), partition.partition)));
+    }
+    drop(seen);
     // Epoch 0 asks for a session, and -1 for none.
     if request.session_epoch > 0 {
         return Response { error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ..Response::default() };
@@ -189,7 +199,12 @@ impl Fetching {
                 return;
             }
             let timestamp = stored.timestamp().cast_signed();
-            let pushed = cursor.served.push(stored.offset.0, timestamp, stored.message, &mut self.scratch);
+            let (offset, message) = (stored.offset.0, stored.message);
+            let mut push = |message| cursor.served.push(offset, timestamp, message, &mut self.scratch);
+            let pushed = match message.envelope.format() {
+                Format::STREAM_BATCH => heavy::unpack(&message, || push(message.clone())),
+                _ => push(message),
+            };
             if let (Err(error), Some(stream)) = (pushed, &cursor.stream) {
                 stream.report_skipped(stored.offset, "a Kafka fetch", error);
             }

@@ -79,7 +79,8 @@ async fn first_since(stream: &Stream, time: u64, isolation: Isolation) -> Result
     if stored.message.envelope.format() != Format::KAFKA_BATCH {
         return Ok((base.max(first), stored.timestamp().cast_signed()));
     }
-    let records = Batch::parse(stored.message.body.clone())?.records()?;
+    let batch = Batch::parse(stored.message.body.clone())?;
+    let records = warren_broker::heavy::unpack(&stored.message, || batch.records())?;
     let mut all = records.iter().flatten().map(|record| (base + i64::from(record.offset_delta), record.timestamp));
     // If the matching record was deleted or compacted, the search ends after its batch.
     let after = (base + stored.message.span().cast_signed(), time.cast_signed());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
+use warren_broker::heavy;
 use warren_broker::operations::{Partition, Topic};
 use warren_catalog::Verb;
 use warren_clients::streams::StreamError;
@@ -24,6 +25,8 @@ use crate::session::Call;
 const MAX_RECORDS: i32 = 1 << 18;
 /// The first version whose clients may use zstd.
 const ZSTD_VERSION: i16 = 7;
+/// Clients pause for the throttle time of a response, even if the quota is raised meanwhile.
+const MAX_THROTTLE_TIME: Duration = Duration::from_secs(10);
 /// The offset in a response if it is not known.
 const NO_OFFSET: i64 = -1;
 
@@ -57,8 +60,9 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
     // As in Kafka, the timeout concerns only `acks=all`. The client layer limits the other waits.
     let millis = if acks == -1 { request.timeout_ms.max(0) } else { i32::MAX };
     let deadline = Instant::now() + Duration::from_millis(millis as u64);
+    let throttle_time_ms = session.streams.throttle_time().min(MAX_THROTTLE_TIME).as_millis() as i32;
     Box::pin(async move {
-        let mut response = Response::default();
+        let mut response = Response { throttle_time_ms, ..Response::default() };
         for (mut topic, partitions) in topics {
             for (index, started) in partitions {
                 let result = match started {
@@ -97,7 +101,10 @@ async fn validate(call: &Call, records: Bytes) -> Result<(Batch, Summary), Failu
         // A request can hold many batches that are slow to decompress, and shards share this thread.
         tokio::task::yield_now().await;
     }
-    let summary = batch.validate()?;
+    let summary = match batch.validate_if_small() {
+        Some(summary) => summary?,
+        None => heavy::run(|| batch.validate()).await?,
+    };
     Ok((batch, summary))
 }
 

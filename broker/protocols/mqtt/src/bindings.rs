@@ -36,6 +36,24 @@ impl Bindings {
         self.topology.check(check).await
     }
 
+    /// Like [`Self::authorize`], and also checks the permissions to store the subscription, so that a refusal leaves no
+    /// queue behind.
+    pub(crate) async fn authorize_new(&self, filter: &str, path: Path) -> Result<(), OperationError> {
+        self.authorize(filter, path).await?;
+        if path == Path::Queue {
+            self.check_queue(&self.queue, Verb::Write).await?;
+        }
+        if is_shared(filter) {
+            self.check_queue(&queues::group_queue(filter), Verb::Configure).await?;
+            self.check_queue(&queues::group_queue(filter), Verb::Write).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_queue(&self, queue: &str, verb: Verb) -> Result<(), OperationError> {
+        self.topology.check(|it| it.access.check(it.catalog, verb, &it.access.queue(queue))).await
+    }
+
     /// The session's subscriptions, if it has a queue.
     pub(crate) async fn load(&self) -> Result<Option<Vec<(String, Options)>>, OperationError> {
         let load = |operations: Operations<'_>| {
@@ -50,6 +68,7 @@ impl Bindings {
 
     /// Creates the session's queue. That of a clean session ends with its connection.
     pub(crate) async fn create_queue(&self, is_persistent: bool) -> Result<(), ChannelError> {
+        self.check_queue(&self.queue, Verb::Read).await?;
         // A new connection then receives nothing until the messages of a failed one have returned, which keeps their order.
         let argument = is_persistent.then_some(("x-single-active-consumer", Value::Bool(true)));
         let declare =

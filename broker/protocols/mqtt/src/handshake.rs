@@ -30,7 +30,14 @@ pub(crate) struct Opened {
     pub(crate) claim: Claim,
     pub(crate) is_persistent: bool,
     /// The session's subscriptions, if it has a queue.
-    pub(crate) subscriptions: Option<Vec<(String, Options)>>,
+    pub(crate) subscriptions: Option<Resumed>,
+}
+
+/// The subscriptions of a resumed session.
+pub(crate) struct Resumed {
+    pub(crate) permitted: Vec<(String, Options)>,
+    /// Whether others were removed, because the user may no longer make them.
+    pub(crate) has_revoked: bool,
 }
 
 /// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
@@ -189,7 +196,7 @@ async fn claim(
     connection: &mut Connection,
     connect: &Connect,
     session_expiry: u32,
-) -> Result<(Claim, Option<Vec<(String, Options)>>), Fault> {
+) -> Result<(Claim, Option<Resumed>), Fault> {
     let (exchange, queue) = (server.config.exchange.clone(), queues::session_queue(&connect.client_id));
     let bindings = Bindings { topology: connection.context.topology(false), exchange, queue };
     if let Some(will) = &connect.will {
@@ -214,9 +221,9 @@ async fn claim(
 async fn permitted_subscriptions(
     bindings: &Bindings,
     connection: &mut Connection,
-) -> Result<Option<Vec<(String, Options)>>, Fault> {
+) -> Result<Option<Resumed>, Fault> {
     let Some(stored) = bindings.load().await? else { return Ok(None) };
-    let mut permitted = Vec::with_capacity(stored.len());
+    let (count, mut permitted) = (stored.len(), Vec::new());
     for (filter, options) in stored {
         let Err(error) = bindings.authorize(&filter, options.path).await else {
             permitted.push((filter, options));
@@ -228,7 +235,7 @@ async fn permitted_subscriptions(
         warn!(filter, %error, "removing a subscription of a resumed session");
         bindings.unbind(&filter, None).await?;
     }
-    Ok(Some(permitted))
+    Ok(Some(Resumed { has_revoked: permitted.len() < count, permitted }))
 }
 
 fn will(connect: &Connect) -> Option<warren_mqtt_state::Will> {

@@ -292,7 +292,7 @@ mod tests {
             if expected != self.0.as_ref().map_or(Expected::Absent, |stored| Expected::Offset(stored.offset)) {
                 return PositionAnswer::Conflict;
             }
-            self.0 = Some(StoredPosition { offset, metadata, time: 0 });
+            self.0 = Some(StoredPosition { offset, metadata, ..Default::default() });
             PositionAnswer::Stored
         }
 

@@ -101,6 +101,17 @@ impl Subscriptions {
         }
     }
 
+    /// Calls `check` with each filter, until it fails.
+    pub(crate) fn check_each<E>(&self, check: impl Fn(&str) -> Result<(), E>) -> Result<(), E> {
+        let mut result = self.shared.values().try_for_each(|(filter, _)| check(filter));
+        self.own.for_each(|filter, _| {
+            if result.is_ok() {
+                result = check(filter);
+            }
+        });
+        result
+    }
+
     /// The shared subscription with this consumer tag.
     #[inline]
     pub(crate) fn of_group(&self, tag: &ShortStr) -> Option<&(String, Options)> {

@@ -82,7 +82,8 @@ impl Chunks {
     fn split_first(&mut self, skipped: impl Fn(Offset, Malformed)) {
         let is_foreign_batch = |stored: &mut Stored| !is_native(&stored.message) && is_batch(&stored.message);
         while let Some(Stored { offset, time, message }) = self.messages.pop_front_if(is_foreign_batch) {
-            let parts = batch::split(&message).map_err(|error| skipped(offset, error));
+            let parts = warren_broker::heavy::unpack(&message, || batch::split(&message))
+                .map_err(|error| skipped(offset, error));
             for (delta, message) in parts.unwrap_or_default().into_iter().rev() {
                 self.messages.push_front(Stored { offset: Offset(offset.0 + u64::from(delta)), time, message });
             }

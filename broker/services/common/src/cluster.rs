@@ -102,6 +102,10 @@ pub struct NodeStats {
     pub resources: Resources,
     /// The bytes of per-message state that have moved from memory to disk.
     pub spilled: u64,
+    /// The quotas and their use in the whole cluster.
+    pub quotas: BTreeMap<warren_catalog::Tenant, warren_membership::QuotaReport>,
+    /// The longest recent turn of a shard.
+    pub longest_turn: Duration,
     /// Whether the node's policy file is in effect, if it has one.
     pub policy_file: Option<bool>,
     /// The scrubber's statistics, unless it is disabled.

@@ -55,6 +55,8 @@ pub fn status(queue: QueueId) -> QueueStatus {
         ready: 0,
         unacked: 0,
         bytes: 0,
+        stored: 0,
+        tables: Default::default(),
         consumers: 0,
         wanting: false,
         sole_consumer: None,
@@ -273,6 +275,8 @@ impl Cluster for FakeCluster {
             scrub: Some(Default::default()),
             connections: 3,
             max_connections: 100,
+            quotas: Default::default(),
+            longest_turn: Default::default(),
             consumers: 1,
             uptime: Duration::from_secs(60),
             lease_left: self.lease_left.load(Ordering::Relaxed),
@@ -312,7 +316,7 @@ impl Queues for FakeCluster {
 
     /// Every stream is empty, and has one group at its start.
     fn positions(&self, streams: Vec<QueueId>) -> BoxFuture<'_, Vec<StreamPositions>> {
-        let position = StoredPosition { offset: Default::default(), metadata: Default::default(), time: 0 };
+        let position = StoredPosition::default();
         let positions = vec![("readers".into(), position)];
         let of = |stream| StreamPositions { stream, start: 0, end: 0, positions: positions.clone() };
         Box::pin(std::future::ready(streams.into_iter().map(of).collect()))

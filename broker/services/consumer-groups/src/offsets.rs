@@ -1,8 +1,9 @@
-//! Resets and deletes the offsets of a group. Both need the permission to read its streams, like storing an offset.
+//! Resets and deletes the offsets of a group. Both need the permission to read its streams, like storing an offset. The
+//! offsets of a Kafka group also need the permission for its ID.
 
 use bytes::Bytes;
 use warren_catalog::{State, Verb};
-use warren_clients::streams::{Fetch, Isolation, Start, Stream, StreamError, Streams};
+use warren_clients::streams::{Author, Fetch, Isolation, Role, Start, Stream, StreamError, Streams};
 use warren_http_client::model::{ConsumerGroup, OffsetChange, ResetTarget};
 use warren_replication::plural;
 use warren_replication::types::Offset;
@@ -86,13 +87,13 @@ pub async fn reset(
     dry_run: bool,
 ) -> Result<Vec<OffsetChange>, GroupError> {
     let streams = open(access, selected).await?;
+    let by = authorize(access, &streams, group, Verb::Read).await?;
     if !dry_run {
         check_inactive(group)?;
     }
     let offsets = each(&streams, |_, stream| resolve(stream, to)).await?;
     if !dry_run {
-        let name = Bytes::from(group.name.clone());
-        each(&streams, |nth, stream| stream.store_position(name.clone(), offsets[nth], Bytes::new())).await?;
+        each(&streams, |nth, stream| stream.store_position(by.clone(), offsets[nth])).await?;
     }
     let change = |(stream, offset): (&String, Offset)| {
         let previous = group.partitions.iter().find(|row| row.stream == *stream).and_then(|row| row.offset);
@@ -107,12 +108,26 @@ pub async fn reset(
 /// As for [`reset`], or the group has no offset in these streams.
 pub async fn delete(access: &Streams, group: &ConsumerGroup, selected: &[String]) -> Result<(), GroupError> {
     let streams = open(access, selected).await?;
+    let by = authorize(access, &streams, group, Verb::Configure).await?;
     check_inactive(group)?;
     if !group.partitions.iter().any(|row| selected.contains(&row.stream)) {
         return Err(GroupError::NoOffsets(group.name.clone()));
     }
-    let name = Bytes::from(group.name.clone());
-    each(&streams, |_, stream| stream.delete_position(name.clone())).await.map(drop)
+    each(&streams, |_, stream| stream.delete_position(by.clone())).await.map(drop)
+}
+
+/// Asks all streams before any is changed, so that a refused request changes nothing.
+async fn authorize(
+    access: &Streams,
+    streams: &[Stream],
+    group: &ConsumerGroup,
+    verb: Verb,
+) -> Result<(Bytes, Author), GroupError> {
+    let by = (Bytes::from(group.name.clone()), access.author(verb, &group.name).await);
+    if by.1.role == Role::Reader {
+        each(streams, |_, stream| stream.check_position(by.clone())).await?;
+    }
+    Ok(by)
 }
 
 fn check_inactive(group: &ConsumerGroup) -> Result<(), GroupError> {

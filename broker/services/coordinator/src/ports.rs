@@ -45,6 +45,9 @@ pub struct Position {
     /// When it was stored, in milliseconds since 1970. Writes ignore this field.
     #[serde(skip)]
     pub time: u64,
+    /// The hash of the user whose share of the stream's names a new position takes; 0 if unknown. Only writes use it.
+    #[serde(skip)]
+    pub user: u32,
 }
 
 impl Position {
@@ -94,6 +97,11 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Reads the positions whose names begin with the prefix.
     fn positions(&self, stream: QueueId, prefix: Bytes) -> Pending<Vec<(Bytes, Position)>>;
+
+    /// The number of positions and the bytes of their metadata, if the stream can tell without listing them.
+    fn totals(&self, _stream: QueueId) -> Pending<Option<(u64, u64)>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Stores or removes a position if its offset is `expected`, where `None` stands for no position. Returns whether
     /// it was. A request that is repeated after a failover can return `false` although it took effect.

@@ -8,7 +8,7 @@ use warren_kafka::ErrorCode;
 use warren_replication::types::QueueId;
 
 use crate::group::{Group, GroupSummary};
-use crate::limits::{MAX_IDS, MAX_VHOST_BYTES};
+use crate::limits::{MAX_ID_BYTES, MAX_IDS, MAX_VHOST_BYTES};
 use crate::ports::{Cluster, Failure, Position};
 use crate::transaction::Transaction;
 
@@ -98,8 +98,12 @@ impl Records<'_> {
     /// All readable records of one kind, with their IDs.
     pub(crate) async fn list<T: Record>(self) -> Result<Vec<(String, Stored<T>)>, ErrorCode> {
         let all = self.cluster.positions(self.stream, name_of::<T>("")).await.map_err(unavailable)?;
-        let of_kind = all.iter().filter_map(|(name, position)| Some((id_of::<T>(name)?, position)));
-        Ok(of_kind.filter_map(|(id, position)| Some((id.to_owned(), self.stored(id, position).ok()?))).collect())
+        let mut records = Vec::with_capacity(all.len());
+        for (name, position) in &all {
+            records.extend(id_of::<T>(name).and_then(|id| Some((id.to_owned(), self.stored(id, position).ok()?))));
+            tokio::task::consume_budget().await;
+        }
+        Ok(records)
     }
 
     /// Replaces the record of the `expected` version, or creates one. Returns the new version, or `None` if the
@@ -115,7 +119,7 @@ impl Records<'_> {
         }
         let metadata = postcard::to_extend(state, vec![FORMAT]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let version = rand::random::<u64>() >> 2;
-        let new = Position { offset: version, metadata: metadata.into(), time: 0 };
+        let new = Position { offset: version, metadata: metadata.into(), ..Position::default() };
         let swap = self.cluster.swap(self.stream, name_of::<T>(id), expected, Some(new));
         Ok(swap.await.map_err(unavailable)?.then_some(version))
     }
@@ -126,6 +130,13 @@ impl Records<'_> {
     }
 
     async fn check_room<T: Record>(self, id: &str) -> Result<(), ErrorCode> {
+        // Only a table near its limits has to be listed.
+        let is_small = |(records, bytes): (u64, u64)| {
+            records < MAX_IDS as u64 && bytes + records * MAX_ID_BYTES as u64 <= MAX_VHOST_BYTES as u64
+        };
+        if self.cluster.totals(self.stream).await.map_err(unavailable)?.is_some_and(is_small) {
+            return Ok(());
+        }
         let all = self.cluster.positions(self.stream, Bytes::new()).await.map_err(unavailable)?;
         let records = all.iter().filter(|(name, _)| name.first() == Some(&T::KIND)).count();
         let bytes: usize = all.iter().map(|(name, position)| name.len() + position.metadata.len()).sum();

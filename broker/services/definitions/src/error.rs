@@ -29,13 +29,16 @@ pub enum InputError {
     /// Arguments contain `null`.
     #[error("null_not_allowed")]
     NullArgument,
+    /// The cluster cannot store this yet.
+    #[error(transparent)]
+    Unsupported(#[from] warren_catalog::Refusal),
     /// A limit does not exist.
-    #[error("unknown limit '{name}', expected {}", .known.join(" or "))]
+    #[error("unknown limit '{name}', expected one of {}", .known.join(", "))]
     UnknownLimit {
         /// The requested limit.
         name: String,
         /// The limits that exist.
-        known: [&'static str; 2],
+        known: Vec<&'static str>,
     },
     /// The value of the named limit is not an integer.
     #[error("{0} should be a number, actually was {1}")]

@@ -12,7 +12,7 @@ pub const FIELDS: &[Field] = &[
     optional("password", Kind::Text, "the new password"),
     optional("password_hash", Kind::Text, "instead of a password: its hash in base64; empty disables password login"),
     optional("hashing_algorithm", Kind::Text, "the hash algorithm; default: inferred from the hash's length"),
-    optional("limits", Kind::Object, "max-connections, max-channels"),
+    optional("limits", Kind::Object, "max-connections, max-channels, max-publish-rate, max-publish-byte-rate"),
     optional("permissions", Kind::Object, "of a new user, by virtual host: configure, write and read"),
     optional("create", Kind::Flag, "Warren extension: whether the user must be new; omitted fields stay unchanged"),
 ];

@@ -6,7 +6,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -44,8 +43,8 @@ const USUAL: u32 = 5;
 /// The least time between two warnings about messages.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The reason why publishers are blocked, if they are.
-pub type Alarm = watch::Receiver<Option<Arc<str>>>;
+/// Whether an alarm or a quota may be holding back the publishers of a virtual host.
+pub type IsBlocked = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// A queue for prepared messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +72,7 @@ pub(crate) async fn run(
     plan: Plan,
     membership: Membership,
     connector: Connector,
-    alarm: Alarm,
+    is_blocked: IsBlocked,
     stop: CancellationToken,
 ) {
     let (mut failures, mut wait) = (0_u32, RECONNECT_DELAY);
@@ -84,7 +83,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
         };
         let ran = match opened {
-            Ok(client) => Run::new(&plan, &membership, client).run(&alarm, &stop).await,
+            Ok(client) => Run::new(&plan, &membership, client).run(&is_blocked, &stop).await,
             Err(error) => Err(error),
         };
         let Err(error) = ran else { return };
@@ -145,7 +144,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn run(mut self, alarm: &Alarm, stop: &CancellationToken) -> Result<(), Failure> {
+    async fn run(mut self, is_blocked: &IsBlocked, stop: &CancellationToken) -> Result<(), Failure> {
         info!(of = %self.plan, exchange = self.plan.settings.exchange, "prepared-message coordinator running");
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -157,7 +156,7 @@ impl<'a> Run<'a> {
                     self.take(event);
                 }
             }
-            if alarm.borrow().is_some() {
+            if is_blocked(&self.plan.vhost) {
                 self.undecided.alarmed(Instant::now());
             }
             if drained_by.is_none() {

@@ -22,5 +22,5 @@ mod read_progress;
 mod supervisor;
 mod undecided;
 
-pub use coordinator::Alarm;
+pub use coordinator::IsBlocked;
 pub use supervisor::supervise;

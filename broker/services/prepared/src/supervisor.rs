@@ -14,7 +14,7 @@ use warren_links::Connector;
 use warren_membership::{Membership, clock};
 use warren_replication::types::Process;
 
-use super::coordinator::{self, Alarm, Plan};
+use super::coordinator::{self, IsBlocked, Plan};
 
 /// The least time between two looks, so that a busy catalog does not cause one for every change.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ struct Running {
 }
 
 /// Keeps the coordinators that the catalog wants on this node running, until `stop`.
-pub async fn supervise(membership: Membership, connector: Connector, alarm: Alarm, stop: CancellationToken) {
+pub async fn supervise(membership: Membership, connector: Connector, is_blocked: IsBlocked, stop: CancellationToken) {
     let mut running: Vec<Running> = Vec::new();
     let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
     while !stop.is_cancelled() {
@@ -49,7 +49,7 @@ pub async fn supervise(membership: Membership, connector: Connector, alarm: Alar
         running.extend(wanted.into_values().map(|plan| {
             let stop = CancellationToken::new();
             let task =
-                coordinator::run(plan.clone(), membership.clone(), connector.clone(), alarm.clone(), stop.clone());
+                coordinator::run(plan.clone(), membership.clone(), connector.clone(), is_blocked.clone(), stop.clone());
             Running { plan, stop, task: tokio::spawn(task) }
         }));
         tokio::select! {

@@ -64,8 +64,8 @@ fn key(command: &Command, own_policies: bool) -> Option<Key> {
             }
             (8, encode(key))
         }
-        Command::LimitVhost { name, .. } => (9, encode(name)),
-        Command::LimitUser { name, .. } => (10, encode(name)),
+        Command::LimitVhost { name, .. } | Command::LimitVhostWithQuota { name, .. } => (9, encode(name)),
+        Command::LimitUser { name, .. } | Command::LimitUserWithQuota { name, .. } => (10, encode(name)),
         Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => (11, encode(&(vhost, name))),
         Command::DeclareMqttStateStream { vhost, .. } => (12, encode(vhost)),
         _ => return None,
@@ -93,7 +93,7 @@ fn describe(catalog: &State) -> Vec<Command> {
             password_hash: known.password_hash.clone(),
             tags: known.tags.clone(),
         });
-        all.push(Command::LimitUser { name: user(), limits: known.limits });
+        all.push(known.limits.command(user()));
         for (vhost, permissions) in known.permissions.clone() {
             all.push(Command::SetPermissions { user: user(), vhost, permissions });
         }
@@ -107,7 +107,7 @@ fn describe(catalog: &State) -> Vec<Command> {
     let lasting = |id| catalog.queue(id).filter(|queue: &&Queue| queue.durable && queue.exclusive.is_none());
     for (vhost, known) in catalog.vhosts() {
         all.push(Command::PutVhost { name: vhost.to_owned() });
-        all.push(Command::LimitVhost { name: vhost.to_owned(), limits: known.limits });
+        all.push(known.limits.command(vhost.to_owned()));
         all.extend(catalog.mqtt_state_stream(vhost).map(|_| Command::DeclareMqttStateStream {
             vhost: vhost.to_owned(),
             process: NO_OWNER.process,

@@ -477,8 +477,18 @@ pub struct UserRow {
     pub permissions: BTreeMap<String, PermissionsView>,
     /// Which routing keys it may use, by virtual host and topic exchange.
     pub topics: BTreeMap<String, BTreeMap<String, TopicsView>>,
-    /// The limits that are set: `max-connections`, `max-channels`.
+    /// The limits that are set, such as `max-channels`.
     pub limits: BTreeMap<String, u64>,
+}
+
+/// The limits of one virtual host or user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitsRow {
+    /// The limits that are set, by name.
+    pub value: BTreeMap<String, u64>,
+    /// The cluster's use of those that form a quota.
+    #[serde(default)]
+    pub usage: BTreeMap<String, u64>,
 }
 
 /// One virtual host.
@@ -486,7 +496,7 @@ pub struct UserRow {
 pub struct VhostRow {
     /// The name.
     pub name: String,
-    /// The limits that are set: `max-connections`, `max-queues`.
+    /// The limits that are set, such as `max-queues`.
     pub limits: BTreeMap<String, u64>,
 }
 

@@ -103,7 +103,7 @@ const CONTENTS: &[fn(&mut World, &str)] = &[
     |world, vhost| _ = world.ok(set_parameter("shovel", vhost, "s")),
     |world, vhost| _ = world.ok(set_parameter("vhost-metadata", vhost, "metadata")),
     |world, vhost| {
-        let limits = VhostLimits { max_connections: Some(1), max_queues: Some(100) };
+        let limits = VhostLimits { max_connections: Some(1), max_queues: Some(100), ..VhostLimits::default() };
         world.ok(Command::LimitVhost { name: vhost.into(), limits });
     },
     |world, vhost| grant(world, USER, vhost),
@@ -190,7 +190,7 @@ fn deleting_a_user_restores_the_catalog() {
     let before = world.state.clone();
     world.ok(put_user("leaver"));
     grant(&mut world, "leaver", "/");
-    let limits = UserLimits { max_connections: Some(1), max_channels: Some(1) };
+    let limits = UserLimits { max_connections: Some(1), max_channels: Some(1), ..UserLimits::default() };
     world.ok(Command::LimitUser { name: "leaver".into(), limits });
     world.ok(Command::DeleteUser { name: "leaver".into() });
     assert_eq!(world.state, before);

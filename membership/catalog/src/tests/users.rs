@@ -135,10 +135,25 @@ fn a_full_vhost_takes_no_new_queue_but_answers_for_those_it_has() {
 #[test]
 fn limits_are_of_what_is_there() {
     let mut world = World::of(1);
-    let limits = UserLimits { max_connections: Some(2), max_channels: None };
+    let limits = UserLimits { max_connections: Some(2), ..UserLimits::default() };
     assert_eq!(world.refused(Command::LimitUser { name: "eve".into(), limits }), "NOT_ALLOWED - user 'eve' not found");
     assert_eq!(
         world.refused(Command::LimitVhost { name: "nowhere".into(), limits: VhostLimits::default() }),
         "NOT_ALLOWED - vhost nowhere not found"
     );
+}
+
+#[test]
+fn quotas_need_version_9_and_survive_the_log_and_snapshots() {
+    let quota = Quota { max_publish_rate: Some(5), ..Default::default() };
+    assert!(State::default().check_quota(quota).is_err());
+    let mut world = World::of(1);
+    world.ok(Command::RaiseVersion { to: VERSION });
+    let limits = VhostLimits { max_queues: Some(3), quota, ..VhostLimits::default() };
+    let logged = postcard::to_stdvec(&limits.command("/".into())).unwrap();
+    world.ok(postcard::from_bytes(&logged).unwrap());
+    assert_eq!(world.state.vhost("/").unwrap().limits, limits);
+    assert_eq!(snapshot::decode(&snapshot::encode(&world.state).unwrap()).unwrap(), world.state);
+    world.ok(VhostLimits::default().command("/".into()));
+    assert!(world.state.quotas().is_empty());
 }

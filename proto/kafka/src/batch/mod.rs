@@ -23,7 +23,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use build::{Builder, marker};
 pub use record::{Headers, Record, RecordSet};
 
-use crate::compression::{Compression, DecompressError};
+use crate::compression::{Compression, DecompressError, small_size};
 
 /// The size of a batch's header, in bytes.
 pub const HEADER_SIZE: usize = 61;
@@ -178,6 +178,26 @@ impl Batch {
     /// # Errors
     /// The checksum is wrong, the header or a record is invalid, or the records exceed [`MAX_DECOMPRESSED`].
     pub fn validate(&self) -> Result<Summary, BatchError> {
+        self.validate_within(MAX_DECOMPRESSED)
+    }
+
+    /// Like [`Self::validate`], but returns `None` as soon as the batch turns out to be [large](Self::is_large).
+    #[must_use]
+    pub fn validate_if_small(&self) -> Option<Result<Summary, BatchError>> {
+        Some(self.validate_within(small_size(self.0.len())))
+            .filter(|result| !matches!(result, Err(BatchError::Decompress(DecompressError::TooLarge(_)))))
+    }
+
+    /// Whether its records decompress to more than their [`small_size`].
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        matches!(
+            self.records_within(small_size(self.0.len())),
+            Err(BatchError::Decompress(DecompressError::TooLarge(_)))
+        )
+    }
+
+    fn validate_within(&self, limit: usize) -> Result<Summary, BatchError> {
         let require = |holds: bool, problem| if holds { Ok(()) } else { Err(BatchError::Invalid(problem)) };
         if crc_fast::crc32_iscsi(&self.0[at::ATTRIBUTES..]) != u32::from_be_bytes(self.field(at::CRC)) {
             return Err(BatchError::Corrupt("the checksum does not match"));
@@ -191,7 +211,7 @@ impl Batch {
         let has_sequence = self.base_sequence() >= 0 && self.producer_epoch() >= 0;
         require(has_sequence || !is_idempotent, "a producer ID needs an epoch and a sequence number")?;
         let (mut summary, mut count) = (Summary { max_timestamp: -1, lacks_key: false }, 0);
-        for record in self.records()?.iter() {
+        for record in self.records_within(limit)?.iter() {
             let record = record?;
             require(record.offset_delta == count, "the offset deltas are not consecutive")?;
             summary.max_timestamp = summary.max_timestamp.max(record.timestamp);
@@ -207,9 +227,13 @@ impl Batch {
     /// # Errors
     /// The codec is unknown, or the records are corrupt or exceed [`MAX_DECOMPRESSED`].
     pub fn records(&self) -> Result<RecordSet, BatchError> {
+        self.records_within(MAX_DECOMPRESSED)
+    }
+
+    fn records_within(&self, limit: usize) -> Result<RecordSet, BatchError> {
         let bytes = match self.compression().ok_or(BatchError::Invalid("unknown compression codec"))? {
             Compression::None => self.0.slice(HEADER_SIZE..),
-            codec => codec.decompress(&self.0[HEADER_SIZE..], MAX_DECOMPRESSED)?.into(),
+            codec => codec.decompress(&self.0[HEADER_SIZE..], limit)?.into(),
         };
         Ok(RecordSet { bytes, base_timestamp: i64::from_be_bytes(self.field(at::BASE_TIMESTAMP)) })
     }

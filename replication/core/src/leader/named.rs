@@ -27,7 +27,8 @@ impl Leader {
     }
 
     pub(crate) fn position<'a>(&'a self, state: &'a ReplicaState, wanted: &[u8]) -> Option<&'a StoredPosition> {
-        let pending = newest(state, &self.builder.records, |note| match note {
+        let next = self.builder.position(wanted).map(std::slice::from_ref).unwrap_or_default();
+        let pending = newest(state, next, |note| match note {
             Note::Position { name, position } if name == wanted => Some(position.as_ref()),
             _ => None,
         });

@@ -6,7 +6,7 @@ use warren_message::Annotation;
 use super::{Exemption, Idle, Note, Notes, Purge, Usage};
 use crate::codec::{Malformed, Reader, Writer, put_states};
 use crate::counters::Counters;
-use crate::positions::StoredPosition;
+use crate::positions::{Author, Role, StoredPosition};
 use crate::producers::ProducerState;
 use crate::ranges::{self, RangeSet};
 use crate::recipients::Recipients;
@@ -26,6 +26,8 @@ const MAX_TIMESTAMP: u8 = 11;
 const ANNOTATED: u8 = 12;
 const COPIED: u8 = 13;
 const EXEMPTION: u8 = 14;
+/// A position followed by its author.
+const AUTHORED_POSITION: u8 = 15;
 
 impl Note {
     /// Its approximate encoded size in bytes.
@@ -87,12 +89,17 @@ impl Note {
                 state.iter().for_each(|state| state.encode(out));
             }
             Self::Position { name, position } => {
-                out.put_u8(POSITION);
+                let author = position.as_ref().map(|it| it.author).filter(|author| *author != Author::default());
+                out.put_u8(if author.is_some() { AUTHORED_POSITION } else { POSITION });
                 out.put_name(name);
                 out.put_optional(position.as_ref().map(|position| position.offset.0));
                 if let Some(StoredPosition { metadata, time, .. }) = position {
                     out.put_name(metadata);
                     out.put_varint(*time);
+                }
+                if let Some(Author { user, role }) = author {
+                    out.put_varint(user.into());
+                    out.put_u8(role as u8);
                 }
             }
             Self::Aborted { producer, first, marker } => {
@@ -142,10 +149,15 @@ impl Note {
                 name: from.name()?,
                 state: (from.u8()? != 0).then(|| ProducerState::decode(from)).transpose()?,
             },
-            POSITION => Self::Position {
+            kind @ (POSITION | AUTHORED_POSITION) => Self::Position {
                 name: from.name()?,
                 position: match from.optional()?.map(Offset) {
-                    Some(offset) => Some(StoredPosition { offset, metadata: from.name()?, time: from.varint()? }),
+                    Some(offset) => Some(StoredPosition {
+                        offset,
+                        metadata: from.name()?,
+                        time: from.varint()?,
+                        author: if kind == POSITION { Author::default() } else { Author::decode(from)? },
+                    }),
                     None => None,
                 },
             },
@@ -169,6 +181,14 @@ impl Note {
             }),
             _ => return Err(Malformed("unknown note")),
         })
+    }
+}
+
+impl Author {
+    fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (user, role) = (u32::try_from(from.varint()?).ok(), from.u8()?);
+        let role = [Role::Permitted, Role::Reader, Role::Group].into_iter().find(|known| *known as u8 == role);
+        user.zip(role).map(|(user, role)| Self { user, role }).ok_or(Malformed("invalid author of a position"))
     }
 }
 

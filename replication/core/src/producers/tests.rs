@@ -96,3 +96,21 @@ fn the_idlest_producers_make_room_unless_they_have_a_transaction() {
     let evicted: Vec<Bytes> = (1..=MAX_PRODUCERS as u64 / 16 + 1).map(|nth| named(nth).name).collect();
     assert_eq!(producers.evict(), evicted);
 }
+
+#[test]
+fn numbered_producers_never_replace_a_named_one() {
+    let mut producers = Producers::default();
+    let named = |nth: usize| Producer { name: format!("publisher-{nth}").into(), ..Producer::numbered(0, 0, 0) };
+    write(&mut producers, &named(0), 1, None, 0);
+    for nth in 1..=2 * MAX_PRODUCERS as u64 {
+        write(&mut producers, &Producer::numbered(nth, 0, 0), 1, None, nth);
+        producers.evict();
+    }
+    for nth in 1..MAX_NAMED_PRODUCERS {
+        write(&mut producers, &named(nth), 1, None, (1 << 20) + nth as u64);
+        assert!(producers.evict().is_empty());
+    }
+    assert!(producers.get(&named(0).name).is_some());
+    write(&mut producers, &named(MAX_NAMED_PRODUCERS), 1, None, 1 << 21);
+    assert_eq!(producers.evict().first(), Some(&named(0).name));
+}

@@ -237,6 +237,12 @@ impl Replica {
         is_intact && !self.state.compaction.is_busy() && self.state.disk.has(after)
     }
 
+    /// Whether the store has all writes up to this ordinal, so that reads return their results.
+    #[must_use]
+    pub fn has_stored(&self, ordinal: u64) -> bool {
+        self.state.disk.has(ordinal)
+    }
+
     /// Whether compaction has work to do (§3); ticks drive it.
     pub(crate) fn is_compacting(&self) -> bool {
         self.state.is_compacting()

@@ -81,6 +81,11 @@ impl Run<'_> {
                 site.operate(step.node, &["node", "decommission", &last, "--timeout", "5s"])?;
                 site.is_shrinking = true;
             }
+            Action::Quota => {
+                let [rate, stored] = [[-1, -1], [300, -1], [2_000, 1_i64 << 40]][step.choice as usize % 3];
+                let limits = format!(r#"{{"max-publish-rate": {rate}, "max-stored-bytes": {stored}}}"#);
+                site.operate(step.node, &["vhost", "limit", "set", "/", &limits])?;
+            }
             Action::Backup => return self.back_up(step),
             Action::Upgrade => return self.upgrade(step.site),
             _ => return Ok(false),
@@ -153,7 +158,10 @@ impl Run<'_> {
     }
 
     fn back_up(&mut self, step: &Step) -> Result<bool, DrillError> {
-        if step.site != 0 {
+        // A standby lags, so its backup may lack confirmed messages.
+        let role = || self.sites[0].client(step.node).get::<Value>("/api/standby", &[]);
+        let is_active = || self.schedule.topology != Topology::Standby || role().is_ok_and(|it| it["role"] == "active");
+        if step.site != 0 || !is_active() {
             return Ok(false);
         }
         let directory = self.sites[0].directory().join(format!("backup-{}", self.executed));

@@ -86,6 +86,7 @@ pub(super) enum Action {
     Decommission,
     Backup,
     Upgrade,
+    Quota,
 }
 
 impl Action {
@@ -107,7 +108,7 @@ impl Action {
     ];
     const DAMAGE: [Self; 6] =
         [Self::FlipLogTail, Self::FlipBit, Self::MisplaceBlock, Self::LoseSegments, Self::RollBack, Self::Wipe];
-    const OPERATIONS: [Self; 12] = [
+    const OPERATIONS: [Self; 13] = [
         Self::Declare,
         Self::Import,
         Self::Policy,
@@ -120,6 +121,7 @@ impl Action {
         Self::Decommission,
         Self::Backup,
         Self::Upgrade,
+        Self::Quota,
     ];
 
     pub(super) const fn is_repair(self) -> bool {

@@ -17,7 +17,7 @@ use warren_shard::step::Local;
 
 use super::barrier::Barrier;
 use super::{Channel, Pending, Reply, Sink};
-use crate::context::Context;
+use crate::context::{Context, Retained};
 use crate::error::ChannelError;
 use crate::report::ConsumerReport;
 
@@ -48,6 +48,7 @@ pub(super) struct Consumer {
     pub(super) link: Option<ForLink>,
     /// The renewal of the connection's routes at which the permission was last checked.
     pub(super) authorized_at: u64,
+    _retained: Retained,
     exclusive: bool,
     arguments: FieldTable,
 }
@@ -74,6 +75,9 @@ impl Consumer {
         }
     }
 }
+
+/// The approximate memory of a consumer here and on its leader, in bytes. Both also keep its arguments.
+const CONSUMER_SIZE: usize = 2048;
 
 /// A cancel in progress.
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +118,8 @@ impl Channel {
         let consuming = Consuming { queue: &queue_name, arguments: &parsed, no_ack, prefetch, shares_prefetch };
         let Granted { queue, priority, reading, is_browser, selector, site, cancel_on_failover } =
             ctx.operate(|operations| operations.consume(consuming))?;
+        let mut retained = Retained::default();
+        retained.set(ctx, CONSUMER_SIZE + 2 * arguments.as_bytes().len())?;
         let wants = |argument| arguments.get(argument).is_some_and(|value| value.as_bool() == Some(true));
         let link = (wants(origin::HEADER) || site.is_some()).then(|| ForLink {
             queue: RemoteQueue::new(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue.0),
@@ -152,6 +158,7 @@ impl Channel {
                 prefetch,
                 link,
                 authorized_at,
+                _retained: retained,
                 exclusive,
                 arguments,
             },

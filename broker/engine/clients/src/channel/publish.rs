@@ -137,7 +137,7 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         match &mut self.transaction {
             None => self.send(ctx, sink, routed),
-            Some(transaction) => transaction.publishes.add(routed, ctx.settings().transaction_budget)?,
+            Some(transaction) => transaction.publishes.add(ctx, routed)?,
         }
         Ok(())
     }
@@ -197,6 +197,7 @@ impl Channel {
         let reply = || Message { properties: copies::shown_unqueued(&message.properties), ..message.clone() };
         ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
         ctx.outbox.push(audience, &message);
+        ctx.account.charge(1, message.weight());
         let weight = message.weight() + OVERHEAD;
         let sequence = ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.publish(&queues, weight));
         self.schedule_confirms(ctx);

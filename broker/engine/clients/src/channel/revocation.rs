@@ -1,17 +1,13 @@
 //! Ends the consumers whose user has lost the permission to read their queue.
 
-use std::time::Duration;
-
 use tracing::info;
+use warren_broker::operations::Operations;
 use warren_catalog::Verb;
 use warren_shard::step::Local;
 
 use super::Channel;
 use crate::context::Context;
 use crate::error::ChannelError;
-
-/// How soon a consumer is checked again while an LDAP or HTTP backend is being asked.
-const BACKEND_POLL: Duration = Duration::from_millis(100);
 
 impl Channel {
     /// Removes the consumer if permissions have changed since its last check, and it may no longer read its queue.
@@ -33,21 +29,9 @@ impl Channel {
     #[cold]
     fn authorize_again(&mut self, ctx: &mut Context, number: u64) -> Result<(), ChannelError> {
         let Some(consumer) = self.consumers.get_mut(&number) else { return Ok(()) };
-        let access = &ctx.access;
-        let checked = access.check(&ctx.broker().catalog(), Verb::Read, &access.queue(&consumer.queue_name));
-        if let Some(decisions) = access.decisions().filter(|decisions| decisions.has_open_questions())
-            && checked.is_err()
-        {
-            decisions.poll();
-            ctx.check_timeouts_within(BACKEND_POLL);
-            return Ok(());
-        }
-        // An unavailable backend has revoked nothing, and a link is stopped by its supervisor.
-        let Some(refusal) = checked.err().filter(|_| access.principal().explanation().is_none() && !access.is_link())
-        else {
-            consumer.authorized_at = ctx.routes.renewals();
-            return Ok(());
-        };
+        let check =
+            |it: Operations<'_>| it.access.check(it.catalog, Verb::Read, &it.access.queue(&consumer.queue_name));
+        let Some(refusal) = ctx.revocation(&mut consumer.authorized_at, check) else { return Ok(()) };
         info!(%refusal, "ending a consumer whose permission was revoked");
         ctx.batch.push(consumer.queue, Local::Cancel(ctx.consumer_key(self.number, number)));
         self.requeue_parked(ctx, number);

@@ -26,7 +26,7 @@ pub struct SharedTransaction {
 
 impl SharedTransaction {
     pub(super) fn publish(&mut self, ctx: &Context, routed: Routed) -> Result<(), ChannelError> {
-        self.publishes.add(routed, ctx.settings().transaction_budget)
+        self.publishes.add(ctx, routed)
     }
 
     /// Drops the dispositions of a channel that is closing, which requeues their messages. Returns whether it had any.

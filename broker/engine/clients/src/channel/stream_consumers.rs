@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use rustc_hash::FxHashMap;
 use warren_amqp::with_long_header;
+use warren_broker::heavy;
 use warren_convert::amqp091::{mark, notify};
 use warren_convert::{batch, select};
 use warren_message::{Malformed, Message};
@@ -59,6 +60,14 @@ impl StreamConsumer {
         !self.stored.is_empty() || !self.unpacked.is_empty()
     }
 
+    fn unpack(&mut self, first: Offset, batch: &Message) -> Result<(), Malformed> {
+        let messages = batch::split(batch)?.into_iter().map(|(nth, it)| (Offset(first.0 + u64::from(nth)), it));
+        let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+        let matches = |message: &Message| self.selector.as_ref().is_none_or(|it| select::matches(it, message, now));
+        self.unpacked.extend(messages.filter(|(offset, message)| *offset >= self.from && matches(message)));
+        Ok(())
+    }
+
     /// `skipped` is called for an unreadable batch.
     fn next(&mut self, skipped: impl FnOnce(Offset, Malformed)) -> Option<Next> {
         if self.unacked >= self.prefetch {
@@ -70,11 +79,7 @@ impl StreamConsumer {
                 self.unacked += 1;
                 return Some(Next::Message(first, message, true));
             }
-            let messages = batch::split(&message).map_err(|error| skipped(first, error));
-            let messages = messages.into_iter().flatten().map(|(nth, it)| (Offset(first.0 + u64::from(nth)), it));
-            let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-            let matches = |message: &Message| self.selector.as_ref().is_none_or(|it| select::matches(it, message, now));
-            self.unpacked.extend(messages.filter(|(offset, message)| *offset >= self.from && matches(message)));
+            heavy::unpack(&message, || self.unpack(first, &message)).unwrap_or_else(|error| skipped(first, error));
         }
         let Some((_, message)) = self.unpacked.front() else { return Some(Next::Skipped) };
         if message.weight().saturating_mul(self.unacked as usize) > MAX_UNPACKED {

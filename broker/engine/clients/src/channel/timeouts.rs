@@ -117,7 +117,7 @@ fn schedule_check(ctx: &mut Context, timeout: Duration) {
 }
 
 impl Context {
-    pub(super) fn check_timeouts_within(&mut self, delay: Duration) {
+    pub(crate) fn check_timeouts_within(&mut self, delay: Duration) {
         let at = Instant::now() + delay;
         self.next_timeout_check = Some(self.next_timeout_check.map_or(at, |next| next.min(at)));
     }

@@ -12,7 +12,7 @@ use super::publish::Routed;
 use super::settle::{Disposition, dispose};
 use super::unacked::Held;
 use super::{Channel, Pending, Reply, Sink};
-use crate::context::Context;
+use crate::context::{Context, Retained};
 use crate::error::ChannelError;
 
 /// A commit pauses while this many bytes are unconfirmed, so that it does not monopolize the queues. The publishes of a
@@ -25,14 +25,17 @@ pub(super) struct Publishes {
     all: Vec<Routed>,
     /// The memory that they retain, in bytes.
     size: usize,
+    retained: Retained,
 }
 
 impl Publishes {
-    pub(super) fn add(&mut self, mut routed: Routed, budget: usize) -> Result<(), ChannelError> {
+    pub(super) fn add(&mut self, ctx: &Context, mut routed: Routed) -> Result<(), ChannelError> {
+        let budget = ctx.settings().transaction_budget;
         self.size += size_of::<Routed>() + routed.message.weight();
         if self.size > budget {
             return Err(ChannelError::TransactionTooLarge(budget));
         }
+        self.retained.set(ctx, self.size)?;
         // Copied, because a slice would keep the read buffer alive, with the traffic of other channels in it.
         routed.message = routed.message.detached();
         self.all.push(routed);

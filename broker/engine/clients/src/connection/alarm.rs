@@ -1,4 +1,4 @@
-//! The effect of resource alarms on one connection. As in RabbitMQ, an alarm blocks only connections that publish.
+//! The effect of resource alarms and quotas on one connection. As in RabbitMQ, they block only connections that publish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use warren_broker::alarm::LOW_ON_MEMORY;
+
+use super::throttle::Throttle;
 
 /// How often to check whether a blocked client has disconnected.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,13 +36,23 @@ pub(super) struct Alarm {
     reason: Option<Arc<str>>,
     is_notified: bool,
     pub(super) publishes: Publishes,
+    pub(super) throttle: Throttle,
+    /// Whether a client that disconnects is expected to send its publishes again.
+    pub(super) retries: bool,
     probe_at: Option<Instant>,
 }
 
 impl Alarm {
     pub(super) fn new(source: watch::Receiver<Option<Arc<str>>>) -> Self {
         let reason = source.borrow().clone();
-        Self { source, reason, is_notified: false, publishes: Publishes::None, probe_at: None }
+        Self {
+            source,
+            reason,
+            is_notified: false,
+            publishes: Publishes::None,
+            throttle: Throttle::default(), retries: false,
+            probe_at: None,
+        }
     }
 
     pub(super) fn refresh(&mut self) {
@@ -54,21 +66,28 @@ impl Alarm {
 
     #[inline]
     pub(super) fn is_active(&self) -> bool {
-        self.reason.is_some()
+        self.reason.is_some() || self.throttle.is_waiting()
     }
 
     #[inline]
     pub(super) fn blocks(&self) -> bool {
-        self.reason.as_deref().is_some_and(|reason| match self.publishes {
+        self.blocking_alarm().is_some() || self.throttle.is_waiting() && self.publishes != Publishes::None
+    }
+
+    #[inline]
+    fn blocking_alarm(&self) -> Option<&Arc<str>> {
+        self.reason.as_ref().filter(|reason| match self.publishes {
             Publishes::None => false,
-            Publishes::FreeingMemory => reason != LOW_ON_MEMORY,
+            Publishes::FreeingMemory => &***reason != LOW_ON_MEMORY,
             Publishes::Any => true,
         })
     }
 
     /// When to check a blocked client next. Other events do not postpone that.
     pub(super) fn next_probe(&mut self) -> Option<Instant> {
-        self.probe_at = self.blocks().then(|| self.probe_at.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
+        // A client that waits only for a rate may publish and leave: its messages pass when their time comes.
+        let is_probed = self.blocks() && (self.retries || self.blocking_alarm().is_some() || !self.throttle.will_end());
+        self.probe_at = is_probed.then(|| self.probe_at.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
         self.probe_at
     }
 
@@ -81,12 +100,12 @@ impl Alarm {
         match (self.is_active(), self.blocks()) {
             (false, _) => "running",
             (true, false) => "blocking",
-            (true, true) => "blocked",
+            (true, true) => self.throttle.state().filter(|_| self.blocking_alarm().is_none()).unwrap_or("blocked"),
         }
     }
 
     pub(super) fn take_notice(&mut self) -> Option<AlarmNotice> {
-        let notice = match &self.reason {
+        let notice = match self.blocking_alarm().or(self.throttle.notice()) {
             Some(reason) if self.blocks() && !self.is_notified => AlarmNotice::Blocked(Arc::clone(reason)),
             _ if self.is_notified && !self.blocks() => AlarmNotice::Unblocked,
             _ => return None,

@@ -10,6 +10,7 @@ mod alarm;
 mod closing;
 mod heartbeat;
 mod idle;
+mod throttle;
 mod token;
 
 use std::pin::Pin;
@@ -38,7 +39,8 @@ pub use token::RenewalError;
 const MAX_TICK: Duration = Duration::from_secs(30);
 
 /// The reason to log for a client that is found disconnected after an [`Event::Probe`].
-pub const LEFT_WHILE_BLOCKED: &str = "client disconnected during a resource alarm; its blocked publishes are discarded";
+pub const LEFT_WHILE_BLOCKED: &str =
+    "client disconnected while an alarm or a quota blocked it; its unread publishes are discarded";
 
 /// A connection to a virtual host.
 pub struct Connection {
@@ -69,7 +71,7 @@ pub enum Event {
     DirectReply(DirectReply),
     /// An alarm was raised or cleared, or reading may resume. Send the [`Connection::take_alarm_notice`], and process buffered input.
     Alarm,
-    /// An alarm blocks the connection. If the client has disconnected, end the connection without reading its remaining
+    /// An alarm or a quota blocks the connection. If the client has disconnected, end the connection without reading its remaining
     /// input, so that short connections cannot pass the alarm.
     Probe,
     /// The token from [`Connection::renew_token`] was verified. Process buffered input if it was accepted.
@@ -150,7 +152,7 @@ impl Connection {
     /// Waits for the next event. Cancel safe.
     pub async fn next_event(&mut self) -> Event {
         loop {
-            let probe = self.alarm.next_probe();
+            let (probe, quota_check) = (self.alarm.next_probe(), self.alarm.throttle.check_at());
             let has_room = self.has_room(self.pending);
             let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
             return tokio::select! {
@@ -168,6 +170,13 @@ impl Connection {
                 () = sleep_until(probe) => {
                     alarm.on_probe();
                     Event::Probe
+                }
+                () = sleep_until(quota_check) => {
+                    context.refresh_account();
+                    if !alarm.throttle.poll(&mut context.account) {
+                        continue;
+                    }
+                    Event::Alarm
                 }
                 _ = ticks.tick() => Event::Tick,
                 () = sleep_until(context.next_timeout_check) => {
@@ -227,37 +236,50 @@ impl Connection {
             && self.has_room(self.pending)
     }
 
-    /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm or a token
-    /// renewal.
+    /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm, a quota or a
+    /// token renewal.
     #[must_use]
     #[inline]
     pub fn is_paused(&self) -> bool {
         self.renewal.is_some() || self.alarm.blocks()
     }
 
-    /// Whether an alarm is raised. A protocol that can stop its publishers itself uses this instead of
+    /// Whether an alarm or a quota stops publishers. A protocol that can stop them itself uses this instead of
     /// [`Connection::mark_publisher`], so that the connection's consumers continue.
     #[must_use]
-    pub fn has_alarm(&self) -> bool {
+    pub fn stops_publishers(&mut self) -> bool {
+        if !self.context.account.is_unlimited() {
+            self.alarm.throttle.check(&self.context.account, || true);
+        }
         self.alarm.is_active()
     }
 
-    /// Marks the client as a publisher, which alarms block. Call it when a publish begins to arrive.
+    /// Causes [`Event::Probe`] also while a rate holds the client back. Its protocol resends a request that times out on a
+    /// new connection.
+    pub fn expect_retries(&mut self) {
+        self.alarm.retries = true;
+    }
+
+    /// Marks the client as a publisher, which alarms and quotas block. Call it when a publish begins to arrive.
     #[inline]
     pub fn mark_publisher(&mut self) {
-        self.alarm.publishes = Publishes::Any;
+        self.mark_publish(|_| false);
     }
 
     /// Like [`Self::mark_publisher`], but a memory alarm does not block the client as long as `frees_memory` has been true
-    /// for all of its publishes. See [`Channel::frees_memory`].
+    /// for all of its publishes. Such a publish also passes the quota for stored bytes. See [`Channel::frees_memory`].
     #[inline]
-    pub fn mark_publish(&mut self, frees_memory: impl FnOnce(&Context) -> bool) {
+    pub fn mark_publish(&mut self, frees_memory: impl Fn(&Context) -> bool) {
         if self.alarm.publishes != Publishes::Any {
             self.alarm.publishes = if frees_memory(&self.context) { Publishes::FreeingMemory } else { Publishes::Any };
         }
+        if !self.context.account.is_unlimited() {
+            self.alarm.throttle.check(&self.context.account, || !frees_memory(&self.context));
+            self.context.account.has_waited = false;
+        }
     }
 
-    /// Takes the notification about an alarm that the client is due, if any. Call it at the end of each turn.
+    /// Takes the notification about an alarm or a quota that the client is due, if any. Call it at the end of each turn.
     pub fn take_alarm_notice(&mut self) -> Option<AlarmNotice> {
         self.alarm.take_notice()
     }

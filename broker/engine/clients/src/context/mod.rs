@@ -5,10 +5,12 @@
 
 mod firehose;
 mod lock;
+mod retained;
 mod topology;
 mod written;
 
-use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -29,13 +31,18 @@ use warren_shard::step::ToChannel;
 use crate::clients::Clients;
 use crate::confirms::Unconfirmed;
 use crate::events::ConnectionEvents;
+use crate::quota::{Account, Allowance};
 use crate::registry::Registration;
 use crate::report::ConnectionInfo;
 use crate::settings::Settings;
 use crate::streams::Streams;
 use firehose::Firehose;
+pub use retained::Retained;
 pub use topology::Topology;
 use written::WrittenDeliveries;
+
+/// How soon permissions are checked again while an LDAP or HTTP backend is being asked.
+const BACKEND_POLL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// A message from a queue to a channel. Protocols pass it on without inspecting it.
 pub type QueueEvent = ToChannel;
@@ -73,6 +80,9 @@ pub struct Context {
     pub(crate) proposals: JoinSet<ProposalResult>,
     last_proposal: u64,
     pub(crate) unconfirmed: Unconfirmed,
+    pub(crate) account: Account,
+    /// The sum of all [`Retained`] parts.
+    retained: OnceLock<Arc<AtomicUsize>>,
     pub(crate) written: WrittenDeliveries,
     /// The channels that have confirms to send at the end of the turn.
     pub(crate) confirming: Vec<u16>,
@@ -133,6 +143,8 @@ impl Context {
             proposals: JoinSet::new(),
             last_proposal: 0,
             unconfirmed: Unconfirmed::default(),
+            account: Account::default(),
+            retained: OnceLock::new(),
             written: WrittenDeliveries::default(),
             confirming: Vec::new(),
             owns_queues: false,
@@ -150,6 +162,7 @@ impl Context {
             registration,
         };
         context.update_tracing();
+        context.refresh_account();
         context
     }
 
@@ -203,6 +216,30 @@ impl Context {
         operation(Operations { catalog: &catalog, access: &self.access, owner: self.owner() })
     }
 
+    /// Repeats a check of permissions if they may have changed since `checked_at`, and returns the refusal if they are
+    /// revoked. A backend that has not answered yet, or is unavailable, has revoked nothing.
+    pub fn revocation(
+        &mut self,
+        checked_at: &mut u64,
+        check: impl FnOnce(Operations<'_>) -> Result<(), OperationError>,
+    ) -> Option<OperationError> {
+        if *checked_at == self.routes.renewals() {
+            return None;
+        }
+        let refusal = self.operate(check).err().filter(|error| matches!(error, OperationError::AccessRefused(_)));
+        if let Some(decisions) = self.access.decisions().filter(|it| refusal.is_some() && it.has_open_questions()) {
+            decisions.poll();
+            self.check_timeouts_within(BACKEND_POLL);
+            return None;
+        }
+        // A link is stopped by its supervisor.
+        let refusal = refusal.filter(|_| self.access.principal().explanation().is_none() && !self.access.is_link());
+        if refusal.is_none() {
+            *checked_at = self.routes.renewals();
+        }
+        refusal
+    }
+
     /// Proposes the command that `operation` returns for the catalog and the live processes, without a channel. The
     /// operation is repeated if an LDAP or HTTP backend had to be asked first. The outer error is the operation's.
     pub fn change_catalog<E, F>(
@@ -248,14 +285,26 @@ impl Context {
         }
     }
 
-    /// Applies changes of routes, permissions and tracing. Called at the start of each turn.
-    pub(crate) fn refresh(&mut self) {
+    /// Applies changes of routes, permissions, quotas and tracing. Called at the start of each turn.
+    pub fn refresh(&mut self) {
+        self.refresh_account();
         if self.routes.refresh() {
             self.update_tracing();
         }
         if self.access.decisions().is_some_and(|decisions| decisions.expire()) {
             self.routes.renew();
         }
+    }
+
+    pub(crate) fn refresh_account(&mut self) {
+        self.account.refresh(self.clients.registry.quotas(), &self.access);
+    }
+
+    /// The limit for the credit of publishers, if the connection has a quota.
+    #[must_use]
+    #[inline]
+    pub fn allowance(&self) -> Option<Allowance> {
+        self.account.allowance()
     }
 
     /// Whether an LDAP or HTTP backend decides the user's permissions. If so, any operation may have to be repeated; see

@@ -91,6 +91,7 @@ impl Stream {
         let producer = producer.filter(|_| messages.len() == 1);
         let judge = producer.map(|producer| NamedRequest::Judge { producer, span: span as u32, part });
         self.0.streams.count(Counters { published: span, to_confirm: span, routed: span, ..Counters::default() });
+        self.0.streams.account().charge(span, messages.iter().map(Message::weight).sum());
         Ok(Some(Appending { appended: self.port().append(self.0.id, messages), messages: span, judge }))
     }
 

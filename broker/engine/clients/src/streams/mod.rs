@@ -13,8 +13,9 @@ mod subscriber;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use warren_broker::alarm;
 use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
@@ -23,11 +24,12 @@ pub use warren_catalog::Verb;
 pub use warren_queue_messages::{
     Bounds, Expected, Fetch, Fetched, Isolation, ProducerInfo, Start, Stored, StreamFilter, TransactionId,
 };
-pub use warren_replication::positions::StoredPosition;
+pub use warren_replication::positions::{Author, Role, StoredPosition};
 pub use warren_replication::types::{Offset, QueueId};
 
 use crate::clients::Clients;
 use crate::context::Context;
+use crate::quota::Account;
 use crate::report::Protocol;
 pub use error::StreamError;
 use port::Port;
@@ -44,6 +46,7 @@ struct Shared {
     /// `None` for the node itself.
     access: Option<RwLock<Access>>,
     counters: Arc<SharedCounters>,
+    account: Mutex<Account>,
     port: Port,
 }
 
@@ -86,7 +89,14 @@ impl Streams {
 
     fn new(clients: Arc<Clients>, protocol: &'static Protocol, vhost: String, access: Option<Access>) -> Self {
         let (counters, port) = (clients.registry.counters_of(protocol), Port::open(Arc::clone(&clients)));
-        Self(Arc::new(Shared { clients, vhost, access: access.map(RwLock::new), counters, port }))
+        Self(Arc::new(Shared {
+            clients,
+            vhost,
+            access: access.map(RwLock::new),
+            counters,
+            account: Mutex::default(),
+            port,
+        }))
     }
 
     /// Applies a renewed access token.
@@ -168,6 +178,22 @@ impl Streams {
                 return;
             }
         }
+    }
+
+    /// How long a quota will hold the next publish back. The connection enforces that; see
+    /// [`Connection::mark_publisher`](crate::connection::Connection::mark_publisher).
+    #[must_use]
+    pub fn throttle_time(&self) -> Duration {
+        self.account().exceeded(true).map_or(Duration::ZERO, |exceeded| exceeded.retry_after())
+    }
+
+    /// The node's own services have no quota.
+    fn account(&self) -> MutexGuard<'_, Account> {
+        let mut account = self.0.account.lock();
+        if let Some(access) = &self.0.access {
+            account.refresh(self.0.clients.registry.quotas(), &access.read());
+        }
+        account
     }
 
     fn count(&self, mut counters: Counters) {

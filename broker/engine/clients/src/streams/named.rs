@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use warren_catalog::Resource;
 use warren_queue_messages::{NamedAnswer, NamedRequest};
 use warren_shard::step::{Local, ToChannel};
 
-use super::{Bounds, Expected, Offset, ProducerInfo, StoredPosition, Stream, StreamError, Verb};
+use super::{Author, Bounds, Expected, Offset, ProducerInfo, Role, StoredPosition, Stream, StreamError, Streams, Verb};
 
 fn positions(answer: NamedAnswer) -> Result<Vec<(Bytes, StoredPosition)>, StreamError> {
     if let NamedAnswer::Positions(positions) = answer { Ok(positions) } else { Err(StreamError::Unsupported) }
@@ -18,6 +19,28 @@ fn producers(answer: NamedAnswer) -> Result<Vec<ProducerInfo>, StreamError> {
 
 fn bounds(answer: NamedAnswer) -> Result<Bounds, StreamError> {
     if let NamedAnswer::Bounds(bounds) = answer { Ok(bounds) } else { Err(StreamError::Unsupported) }
+}
+
+impl Streams {
+    /// The user as the author of the position with this name. As for the ID of a Kafka group, the user's permissions
+    /// match the name like that of a queue. Returns `None` if an LDAP or HTTP backend has to be asked first.
+    #[must_use]
+    pub fn known_author(&self, verb: Verb, position: &str) -> Option<Author> {
+        match self.check(verb, &Resource::queue(&self.0.vhost, position)) {
+            Err((_, true)) => None,
+            checked => Some(self.author_if(checked.is_ok())),
+        }
+    }
+
+    /// Like [`Self::known_author`], but waits for a backend.
+    pub async fn author(&self, verb: Verb, position: &str) -> Author {
+        self.author_if(self.authorize(verb, &Resource::queue(&self.0.vhost, position)).await.is_ok())
+    }
+
+    fn author_if(&self, is_permitted: bool) -> Author {
+        let role = if is_permitted { Role::Permitted } else { Role::Reader };
+        self.0.access.as_ref().map(|access| Author::named(&access.read().user, role)).unwrap_or_default()
+    }
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the variants of StreamError describe them")]
@@ -36,6 +59,12 @@ impl Stream {
             match request?.answer().await {
                 Some(ToChannel::Named { answer: NamedAnswer::Unsupported, .. }) => Err(StreamError::Unsupported),
                 Some(ToChannel::Named { answer: NamedAnswer::LimitReached, .. }) => Err(StreamError::LimitReached),
+                Some(ToChannel::Named { answer: NamedAnswer::Protected, .. }) => {
+                    Err(StreamError::AccessRefused(format!(
+                        "the offset in {} belongs to a Kafka group, and the user lacks the permission for its ID",
+                        stream.0.resource
+                    )))
+                }
                 Some(ToChannel::Named { answer, .. }) => convert(answer),
                 Some(_) => Err(stream.not_found()),
                 None => Err(StreamError::Unavailable),
@@ -68,32 +97,70 @@ impl Stream {
         self.ask(Verb::Read, NamedRequest::Positions(prefix), positions)
     }
 
+    /// Like [`Self::position`], but ignores a position that a mere reader of the stream has stored.
+    pub fn group_position(
+        &self,
+        name: Bytes,
+    ) -> impl Future<Output = Result<Option<StoredPosition>, StreamError>> + use<> {
+        let request =
+            if self.knows_authors() { NamedRequest::GroupPosition(name) } else { NamedRequest::Position(name) };
+        self.ask(Verb::Read, request, |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
+    }
+
+    /// The number of positions, and the bytes of their metadata. Requires storage format 4.
+    pub fn position_totals(&self) -> Option<impl Future<Output = Result<(u64, u64), StreamError>> + use<>> {
+        let totals = |answer| match answer {
+            NamedAnswer::PositionTotals { count, bytes } => Ok((count, bytes)),
+            _ => Err(StreamError::Unsupported),
+        };
+        self.knows_authors().then(|| self.ask(Verb::Read, NamedRequest::PositionTotals, totals))
+    }
+
+    fn knows_authors(&self) -> bool {
+        self.0.streams.0.clients.broker.catalog().reads_format_4()
+    }
+
     /// Stores the next offset to read under a name. Dropping the future may cancel the request.
     pub fn store_position(
         &self,
-        name: Bytes,
+        (name, author): (Bytes, Author),
         offset: Offset,
-        metadata: Bytes,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        self.update_position(name, Expected::Any, Some((offset, metadata)))
+        self.update_position((name, author), Expected::Any, Some((offset, Bytes::new())))
     }
 
     /// Removes a position, if there is one.
-    pub fn delete_position(&self, name: Bytes) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        self.update_position(name, Expected::Any, None)
+    pub fn delete_position(&self, by: (Bytes, Author)) -> impl Future<Output = Result<(), StreamError>> + use<> {
+        self.update_position(by, Expected::Any, None)
+    }
+
+    /// Checks that the author may change a position, without changing it.
+    pub fn check_position(&self, by: (Bytes, Author)) -> impl Future<Output = Result<(), StreamError>> + use<> {
+        // The leader checks the author before the condition, and the write is harmless if that holds.
+        let checked =
+            self.update_position(by, Expected::Offset(Offset(u64::MAX)), Some((Offset(u64::MAX), Bytes::new())));
+        async { checked.await.or_else(|error| if error == StreamError::Conflict { Ok(()) } else { Err(error) }) }
     }
 
     /// Replaces or removes a position if it is as expected. A request that is repeated after a failover may conflict with
     /// its own first attempt.
     pub fn update_position(
         &self,
-        name: Bytes,
+        (name, author): (Bytes, Author),
         expected: Expected,
         position: Option<(Offset, Bytes)>,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        self.ask(Verb::Read, NamedRequest::StorePosition { name, expected, position }, |answer| {
-            if answer == NamedAnswer::Stored { Ok(()) } else { Err(StreamError::Conflict) }
-        })
+        let request = match self.knows_authors() {
+            true => NamedRequest::StorePositionAs { name, expected, position, author },
+            false => NamedRequest::StorePosition { name, expected, position },
+        };
+        self.ask(
+            Verb::Read,
+            request,
+            |answer| {
+                if answer == NamedAnswer::Stored { Ok(()) } else { Err(StreamError::Conflict) }
+            },
+        )
     }
 
     /// The producer with this name, if the stream remembers it.

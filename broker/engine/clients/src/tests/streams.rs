@@ -128,7 +128,9 @@ async fn isolation_decides_what_a_fetch_sees_of_transactions() {
 #[tokio::test]
 async fn a_conditional_position_sees_uncommitted_writes() {
     let (_node, _, stream) = stream(Settings::default()).await;
-    let update = |expected, offset| stream.update_position("g".into(), expected, Some((Offset(offset), Bytes::new())));
+    let update = |expected, offset| {
+        stream.update_position(("g".into(), Default::default()), expected, Some((Offset(offset), Bytes::new())))
+    };
     let updates = [update(Expected::Absent, 1), update(Expected::Absent, 2), update(Expected::Offset(Offset(1)), 3)];
     for (update, result) in updates.into_iter().zip([Ok(()), Err(StreamError::Conflict), Ok(())]) {
         assert_eq!(update.await, result);

@@ -65,7 +65,7 @@ async fn a_stream_grows_into_a_super_stream_and_keeps_its_id() {
 async fn a_refused_super_stream_leaves_nothing_behind() {
     let node = Node::with_topics();
     let command = node.create("guest", "a", 5).unwrap();
-    let limits = VhostLimits { max_connections: None, max_queues: Some(4) };
+    let limits = VhostLimits { max_queues: Some(4), ..VhostLimits::default() };
     node.broker.agree(Command::LimitVhost { name: "/".to_owned(), limits });
     let before = node.broker.catalog().clone();
     assert!(matches!(node.broker.apply(&command), Err(ProposalError::Refused(Refusal::QueueLimit { .. }))));

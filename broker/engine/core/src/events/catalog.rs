@@ -86,18 +86,10 @@ fn said(catalog: &State, command: &Command) -> Vec<Event> {
         Command::ClearTopicPermissions { user, vhost, .. } => {
             vec![Event::new("topic.permission.deleted", of(user, vhost))]
         }
-        Command::LimitVhost { name, limits } => {
-            let VhostLimits { max_connections, max_queues } = *limits;
-            let set = given([("max-connections", max_connections), ("max-queues", max_queues)]);
-            let key = if set.is_empty() { "vhost.limits.cleared" } else { "vhost.limits.set" };
-            vec![Event::new(key, [set, vec![("name", "limits".into()), ("vhost", text(name))]].concat())]
-        }
-        Command::LimitUser { name, limits } => {
-            let UserLimits { max_connections, max_channels } = *limits;
-            let set = given([("max-connections", max_connections), ("max-channels", max_channels)]);
-            let key = if set.is_empty() { "user.limits.cleared" } else { "user.limits.set" };
-            vec![Event::new(key, [set, vec![("name", "limits".into()), ("username", text(name))]].concat())]
-        }
+        Command::LimitVhost { name, limits } => vhost_limited(name, *limits),
+        Command::LimitUser { name, limits } => user_limited(name, *limits),
+        Command::LimitVhostWithQuota { name, limits, quota } => vhost_limited(name, limits.with(*quota)),
+        Command::LimitUserWithQuota { name, limits, quota } => user_limited(name, limits.with(*quota)),
         Command::SetParameter { key, value } => parameter_set(key, value).into_iter().collect(),
         Command::ClearParameter { key } if !is_told_otherwise(key) => {
             vec![Event::new("parameter.cleared", parameter(key))]
@@ -115,8 +107,22 @@ fn of(user: &str, vhost: &str) -> [(&'static str, Value); 2] {
     [("user", text(user)), ("vhost", text(vhost))]
 }
 
-fn given<const N: usize>(limits: [(&'static str, Option<u64>); N]) -> Vec<(&'static str, Value)> {
-    limits.into_iter().filter_map(|(name, limit)| Some((name, number(limit?)))).collect()
+fn vhost_limited(name: &str, limits: VhostLimits) -> Vec<Event> {
+    limited(["vhost.limits.set", "vhost.limits.cleared"], ("vhost", name), limits.named())
+}
+
+fn user_limited(name: &str, limits: UserLimits) -> Vec<Event> {
+    limited(["user.limits.set", "user.limits.cleared"], ("username", name), limits.named())
+}
+
+fn limited(
+    [set, cleared]: [&'static str; 2],
+    (field, name): (&'static str, &str),
+    limits: impl Iterator<Item = (&'static str, u64)>,
+) -> Vec<Event> {
+    let limits: Vec<_> = limits.map(|(name, limit)| (name, number(limit))).collect();
+    let key = if limits.is_empty() { cleared } else { set };
+    vec![Event::new(key, [limits, vec![("name", "limits".into()), (field, text(name))]].concat())]
 }
 
 fn is_told_otherwise(key: &ParameterKey) -> bool {

@@ -242,6 +242,7 @@ impl Operations<'_> {
             self.check_new_exchange(name)?;
             self.check_topic(&topic, Verb::Write)?;
         }
+        self.access.check(self.catalog, Verb::Configure, &self.access.exchange(name))?;
         let added: Vec<_> = (existing..total).map(|index| NewPartition::with_key(name, index)).collect();
         self.add_partitions(name, existing, &added, &topic.partitions[0].arguments, live)
     }

@@ -63,6 +63,10 @@ impl Operations<'_> {
         if self.catalog.exchange(&declare.vhost, &declare.name).is_err() && !declare.internal {
             refuse(self.catalog.policies().exchange_conflict(&declare.vhost, &declare.name, declare.kind))?;
         }
+        let has_queue = matches!(declare.kind, ExchangeKind::Delayed | ExchangeKind::RecentHistory);
+        if has_queue && self.catalog.exchange(&declare.vhost, &declare.name).is_err() {
+            self.catalog.check_room_for_hidden(&declare.vhost, &declare.name)?;
+        }
         let is_there = self.catalog.exchange(&declare.vhost, &declare.name).is_ok_and(|exchange| {
             exchange.kind == declare.kind
                 && exchange.durable == declare.durable
@@ -166,6 +170,29 @@ impl Operations<'_> {
         }
         self.check_partition_change(&bind.exchange, &binding)?;
         Ok(Some(Command::Bind(bind)))
+    }
+
+    /// Checks the permissions to declare a queue, bind it to an exchange with a key, and consume from it. A request that
+    /// takes these steps calls this first, so that a refusal leaves nothing behind.
+    ///
+    /// # Errors
+    /// A permission is missing, or the exchange does not exist.
+    pub fn check_new_consumer(&self, queue: &str, source: Option<(&str, &str)>) -> Result<(), OperationError> {
+        let resource = self.access.queue(queue);
+        self.access.check(self.catalog, Verb::Configure, &resource)?;
+        if let Some((exchange, key)) = source {
+            self.access.check(self.catalog, Verb::Write, &resource)?;
+            self.check_source(&Bind {
+                vhost: self.access.vhost.clone(),
+                exchange: exchange.to_owned(),
+                destination: DestinationName::Queue(queue.to_owned()),
+                routing_key: key.to_owned(),
+                arguments: Default::default(),
+                owner: self.owner,
+            })?;
+            self.catalog.exchange(&self.access.vhost, exchange)?;
+        }
+        self.access.check(self.catalog, Verb::Read, &resource)
     }
 
     /// Removes a binding. It is no error if the binding, its source or its destination does not

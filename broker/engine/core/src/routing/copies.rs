@@ -32,13 +32,16 @@ pub fn are_asked_for(properties: &Properties) -> bool {
         || properties.headers().is_some_and(|headers| headers.iter().any(|(name, _)| name == CC || name == BCC))
 }
 
-/// The routing keys in `CC` and `BCC`. Values that are not text are ignored.
+/// The distinct routing keys in `CC` and `BCC`. Values that are not text are ignored.
 ///
 /// # Errors
 /// One of the two is not an array.
 pub fn keys(headers: &FieldTable) -> Result<Vec<Bytes>, UnacceptableHeader> {
     let mut keys = visible_keys(headers)?;
     keys.append(&mut keys_of(headers, BCC)?);
+    // Each repetition of a key would find all of its queues again.
+    let mut seen = rustc_hash::FxHashSet::default();
+    keys.retain(|key| seen.insert(key.clone()));
     Ok(keys)
 }
 

@@ -16,6 +16,7 @@ use warren_shard::Shard;
 use warren_shard::step::{AlarmKind, Effects, Input, QueueInfo, QueueStatus, ToChannel};
 use warren_store::{GroupCommit, Submission};
 
+use super::longest_turn::LongestTurn;
 use super::mailbox::Mail;
 use super::reader::Readers;
 use super::{CatalogRequests, clock, now};
@@ -39,7 +40,7 @@ const QUERIED: usize = 500;
 
 /// A request for the status of queues.
 struct Query {
-    /// The queues that have not been looked at yet, in descending order.
+    /// The queues that have not been looked at yet. The last one is next.
     left: Vec<QueueId>,
     found: Vec<QueueStatus>,
     answer: oneshot::Sender<Vec<QueueStatus>>,
@@ -53,6 +54,7 @@ pub(super) struct OfNode {
     pub(super) transfers: ToMover,
     pub(super) traces: Arc<Traces>,
     pub(super) incidents: Incidents,
+    pub(super) longest_turn: Arc<LongestTurn>,
 }
 
 /// A shard, and everything that the effects of its turns go to.
@@ -69,6 +71,7 @@ pub(super) struct Driver {
     transfers: ToMover,
     traces: Arc<Traces>,
     incidents: Incidents,
+    longest_turn: Arc<LongestTurn>,
     /// The dead-letter exchanges of queues that have one.
     dead_letters: FxHashMap<QueueId, DeadLetter>,
     connections: FxHashMap<u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>>,
@@ -86,7 +89,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(number: usize, shard: Shard, commit: GroupCommit, readers: Readers, node: OfNode) -> Self {
-        let OfNode { lease, catalog, transfers, traces, incidents } = node;
+        let OfNode { lease, catalog, transfers, traces, incidents, longest_turn } = node;
         Self {
             number,
             shard,
@@ -98,6 +101,7 @@ impl Driver {
             transfers,
             traces,
             incidents,
+            longest_turn,
             dead_letters: FxHashMap::default(),
             connections: FxHashMap::default(),
             queries: FxHashMap::default(),
@@ -198,7 +202,7 @@ impl Driver {
             }
             Mail::Status(only, answer) => {
                 self.requests += 1;
-                let left = only.map_or_else(|| self.shard.queues().into_iter().rev().collect(), |queue| vec![queue]);
+                let left = only.unwrap_or_else(|| self.shard.queues().into_iter().rev().collect());
                 self.queries.insert(self.requests, Query { left, found: Vec::new(), answer });
             }
             Mail::Look(look) => {
@@ -222,7 +226,8 @@ impl Driver {
         if self.inputs.is_empty() && self.shard.due().is_none_or(|due| now() < due) {
             return;
         }
-        self.shard.turn(clock(), self.inputs.drain(..), &mut self.effects);
+        let began = clock();
+        self.shard.turn(began, self.inputs.drain(..), &mut self.effects);
         // Check the lease at the last moment before anything is sent (§6.7): the turn may have
         // taken long, or the process may have been suspended during it.
         if self.effects.leased {
@@ -243,6 +248,7 @@ impl Driver {
             requests,
             transfers,
             reads,
+            jobs,
             statuses,
             traces,
             alarms,
@@ -258,6 +264,9 @@ impl Driver {
         self.reply(replies);
         for request in reads {
             self.readers.read(self.number, request);
+        }
+        for job in jobs {
+            self.readers.run(self.number, job);
         }
         if !requests.is_empty() {
             self.catalog.request(requests);
@@ -286,10 +295,12 @@ impl Driver {
         for (queue, kind, text) in alarms {
             match kind {
                 AlarmKind::Damaged => tracing::error!(queue = self.catalog.name(queue), "{text}"),
+                AlarmKind::Evicted => tracing::warn!(queue = self.catalog.name(queue), "{text}"),
                 AlarmKind::Incident(kind) => self.incidents.report(kind, queue, text),
             }
         }
         self.rooms.clear();
+        self.longest_turn.record(began.now, now());
     }
 
     /// Sends the messages of a turn, all messages for one peer together. Those for a peer whose

@@ -29,8 +29,8 @@ pub(super) enum Mail {
     Register(u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>),
     /// The connection has ended.
     Unregister(u64),
-    /// A request for the status of one queue, or of all.
-    Status(Option<QueueId>, oneshot::Sender<Vec<QueueStatus>>),
+    /// A request for the status of these queues, or of all.
+    Status(Option<Vec<QueueId>>, oneshot::Sender<Vec<QueueStatus>>),
     /// A look at the shard, after all earlier mail has taken effect.
     Look(Box<dyn FnOnce(&Shard) + Send>),
     /// Ends the task.

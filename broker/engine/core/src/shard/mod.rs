@@ -11,6 +11,7 @@
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 
 mod driver;
+mod longest_turn;
 mod mailbox;
 mod positions;
 mod reader;
@@ -40,6 +41,7 @@ use crate::restart;
 use crate::traces::Traces;
 use crate::transfer::{Reports, ToMover};
 use driver::{Driver, OfNode};
+use longest_turn::LongestTurn;
 use mailbox::{Mail, Mailbox};
 use reader::Readers;
 use throttle::Throttle;
@@ -108,6 +110,7 @@ struct Inner {
     damaged: Vec<(QueueId, Damage)>,
     traces: Arc<Traces>,
     throttle: Arc<Throttle>,
+    longest_turn: Arc<LongestTurn>,
 }
 
 impl Shards {
@@ -145,13 +148,14 @@ impl Shards {
         let throttle = Arc::<Throttle>::default();
         let readers = Readers::start(config.store.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
         let lease = Arc::new(AtomicU64::new(0));
-        let traces = Arc::<Traces>::default();
+        let (traces, longest_turn) = (Arc::<Traces>::default(), Arc::<LongestTurn>::default());
         let node = OfNode {
             lease: lease.clone(),
             catalog: Arc::clone(&config.catalog),
             transfers: config.transfers,
             incidents: config.incidents.clone(),
             traces: Arc::clone(&traces),
+            longest_turn: Arc::clone(&longest_turn),
         };
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
             let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
@@ -170,6 +174,7 @@ impl Shards {
         Ok(Self {
             inner: Arc::new(Inner {
                 mailboxes,
+                longest_turn,
                 commit,
                 store: config.store,
                 catalog: config.catalog,
@@ -260,18 +265,33 @@ impl Shards {
         }
     }
 
+    /// The longest turn of any shard in this minute and the one before.
+    #[must_use]
+    pub fn longest_turn(&self) -> std::time::Duration {
+        self.inner.longest_turn.get(now())
+    }
+
     /// The status of all queues of this node, by id.
     pub async fn statuses(&self) -> Vec<QueueStatus> {
-        let asked: Vec<_> = self
-            .inner
-            .mailboxes
-            .iter()
-            .map(|mailbox| {
-                let (answer, answered) = oneshot::channel();
-                mailbox.put(Mail::Status(None, answer));
-                answered
-            })
-            .collect();
+        Self::collect(self.inner.mailboxes.iter().map(|mailbox| (mailbox, None))).await
+    }
+
+    /// The status of those of these queues that this node has, by id.
+    pub async fn statuses_of(&self, queues: impl IntoIterator<Item = QueueId>) -> Vec<QueueStatus> {
+        let count = self.inner.mailboxes.len();
+        let mut by_shard = vec![Vec::new(); count];
+        queues.into_iter().for_each(|queue| by_shard[shard_of(queue, count)].push(queue));
+        let requests = self.inner.mailboxes.iter().zip(by_shard).filter(|(_, queues)| !queues.is_empty());
+        Self::collect(requests.map(|(mailbox, queues)| (mailbox, Some(queues)))).await
+    }
+
+    async fn collect(requests: impl Iterator<Item = (&Mailbox, Option<Vec<QueueId>>)>) -> Vec<QueueStatus> {
+        let ask = |(mailbox, only): (&Mailbox, _)| {
+            let (answer, answered) = oneshot::channel();
+            mailbox.put(Mail::Status(only, answer));
+            answered
+        };
+        let asked: Vec<_> = requests.map(ask).collect();
         let mut statuses = Vec::new();
         for answered in asked {
             statuses.extend(answered.await.unwrap_or_default());
@@ -289,7 +309,7 @@ impl Shards {
     /// polled, so a caller can ask for several queues and then wait for all answers together.
     pub fn status(&self, queue: QueueId) -> impl Future<Output = Option<QueueStatus>> + Send + use<> {
         let (answer, answered) = oneshot::channel();
-        self.of(queue).put(Mail::Status(Some(queue), answer));
+        self.of(queue).put(Mail::Status(Some(vec![queue]), answer));
         async { answered.await.ok()?.pop() }
     }
 

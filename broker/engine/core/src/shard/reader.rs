@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use warren_shard::step::{Input, ReadRequest};
+use warren_shard::step::{Input, Job, ReadRequest};
 use warren_store::{LogStore, is_shortage};
 
 use super::fatal;
@@ -26,6 +26,7 @@ pub(super) struct Readers {
     store: Arc<dyn LogStore>,
     requests: Sender<Read>,
     throttle: Arc<Throttle>,
+    mailboxes: Arc<[Mailbox]>,
 }
 
 impl Readers {
@@ -49,12 +50,21 @@ impl Readers {
                 .name(format!("log-reader-{number}"))
                 .spawn(move || run(&*store, next, &mailboxes, &throttle))?;
         }
-        Ok(Self { store, requests, throttle })
+        Ok(Self { store, requests, throttle, mailboxes: mailboxes.into() })
     }
 
     /// Has the store keep new entries in the page cache.
     pub(super) fn expect_reads(&self) {
         self.store.expect_reads();
+    }
+
+    /// Runs a shard's job on the entries of an earlier read. It gets another thread, so that it delays no reads.
+    pub(super) fn run(&self, shard: usize, Job { request, work }: Job) {
+        let mailbox = self.mailboxes[shard].clone();
+        tokio::spawn(async move {
+            crate::heavy::run(work).await;
+            mailbox.put(Mail::Input(Input::Read { request, entries: Vec::new() }));
+        });
     }
 
     /// Requests a read for a shard.

@@ -5,7 +5,7 @@
 
 mod pass;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use warren_queue::KeyCompaction;
@@ -16,7 +16,7 @@ use warren_replication::types::{Clock, Index, Moment, Offset, Position};
 use crate::leader::Log;
 use crate::settings::Settings;
 use crate::stream::bounds;
-use pass::{Pass, Progress};
+use pass::{Outcome, Pass, Progress};
 
 /// A log with few changes waits this much longer for its next pass per clean byte: about 16 s per MiB.
 const MICROS_PER_BYTE: u64 = 16;
@@ -45,9 +45,11 @@ struct Clean {
 
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
-    pass: Option<(Box<Pass>, Arc<()>)>,
-    /// The number of the read under way.
+    /// Only a job locks the pass for long, and the cleaner does not use it meanwhile.
+    pass: Option<(Arc<Mutex<Pass>>, Arc<()>)>,
+    /// The number of the read or job under way.
     reading: Option<u64>,
+    is_examining: bool,
     clean: Clean,
     /// When the last pass ended, or the cleaner was created.
     idle_since: Option<Moment>,
@@ -55,6 +57,8 @@ pub(crate) struct Cleaner {
     is_behind: bool,
     /// The ordinal of the last pass's last write. The next pass must read the result.
     written: u64,
+    /// Whether the end of the last pass has yet to be reported.
+    is_unreported: bool,
     /// There are tombstones before this offset, and their older records were removed at this time.
     tombstones: Option<(Offset, Moment)>,
     /// Tombstones before this offset may be removed.
@@ -69,6 +73,10 @@ fn is_fully_replicated(replica: &Replica) -> bool {
         let members = || assignment.isr.iter().chain(&assignment.trailing);
         assignment.replicas.iter().all(|node| members().any(|member| member.node == *node))
     })
+}
+
+fn lock(pass: &Mutex<Pass>) -> MutexGuard<'_, Pass> {
+    pass.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cleaner {
@@ -88,15 +96,15 @@ impl Cleaner {
         if self.pass.is_none() && self.due.is_none_or(|due| due <= clock.now) {
             self.consider(clock, (rules, settings), replica, slot);
         }
-        self.pass.as_ref().filter(|_| self.reading.is_none()).map(|(pass, _)| pass.next(replica))
+        self.pass.as_ref().filter(|_| self.reading.is_none()).map(|(pass, _)| lock(pass).next(replica))
     }
 
-    /// Whether a pass is under way.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.pass.is_some()
+    /// Returns true once after each pass, as soon as reads return its result.
+    pub(crate) fn take_finished(&mut self, replica: &Replica) -> bool {
+        replica.has_stored(self.written) && std::mem::take(&mut self.is_unreported)
     }
 
-    /// The read was started under this number.
+    /// The read or job was started under this number.
     pub(crate) fn asked(&mut self, request: u64) {
         self.reading = Some(request);
     }
@@ -147,22 +155,43 @@ impl Cleaner {
             // back older records.
             (self.expired, self.clean) = (expired, Clean::default());
         }
-        self.pass = Some((Box::new(Pass::new(self.clean, self.expired, newest, replica)), taken));
+        self.pass = Some((Arc::new(Pass::new(self.clean, self.expired, newest, replica).into()), taken));
         self.due = None;
     }
 
-    /// Continues the pass with entries that were read for it.
-    pub(crate) fn on_read(&mut self, request: u64, entries: &[Bytes], log: &mut Log<'_>, settings: &Settings) {
-        let (Some(_), Some((pass, _))) = (self.reading.take_if(|asked| *asked == request), &mut self.pass) else {
-            return;
-        };
-        let result = match pass.on_read(entries, log, settings) {
-            Progress::Continues => return,
-            Progress::Failed => None,
-            Progress::Done(result) => Some(result),
-        };
+    /// Continues the pass with the answer to a read or a job. Returns the work for a new job, if there is any.
+    pub(crate) fn on_read(
+        &mut self,
+        request: u64,
+        entries: &[Bytes],
+        log: &mut Log<'_>,
+        settings: &Settings,
+    ) -> Option<Box<dyn FnOnce() + Send>> {
+        self.reading.take_if(|asked| *asked == request)?;
+        let pass = Arc::clone(&self.pass.as_ref()?.0);
+        if !std::mem::take(&mut self.is_examining) {
+            lock(&pass).load(entries, log.replica);
+            let (pass, keys, max_keys) = (Arc::clone(&pass), settings.keys, settings.cleaner_keys);
+            let work = move || lock(&pass).examine(&keys, max_keys);
+            if settings.has_jobs {
+                self.is_examining = true;
+                return Some(Box::new(work));
+            }
+            work();
+        }
+        let progress = lock(&pass).apply(log);
+        match progress {
+            Progress::Continues => {}
+            Progress::Failed => self.end_pass(None, log, settings),
+            Progress::Done(result) => self.end_pass(Some(result), log, settings),
+        }
+        None
+    }
+
+    fn end_pass(&mut self, result: Option<Outcome>, log: &Log<'_>, settings: &Settings) {
         let now = log.clock.now;
         (self.pass, self.written, self.idle_since) = (None, log.replica.writes(), Some(now));
+        self.is_unreported = true;
         self.is_behind = result.as_ref().is_some_and(|result| result.is_full);
         match result {
             Some(result) if result.clean.end > self.clean.end || result.is_full => {

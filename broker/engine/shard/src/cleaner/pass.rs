@@ -1,9 +1,14 @@
 //! One pass of key compaction. It collects the newest offset of each key in the entries after the clean part, and then
 //! rewrites the log from its beginning up to the last of these entries.
+//!
+//! Each read takes three steps. [`Pass::load`] copies the facts that it needs from the replica, [`Pass::examine`] unpacks
+//! the batches without the replica and so may run on another thread, and [`Pass::apply`] stores the result.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_message::{Message, Part};
+use warren_message::{KeyFormat, Message, Part};
 use warren_replication::keys::Key;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Edit};
@@ -13,13 +18,14 @@ use warren_replication::types::{Index, Offset};
 use super::{Clean, is_fully_replicated};
 use crate::dedup_keys::hash;
 use crate::leader::Log;
-use crate::settings::Settings;
 use crate::stream::bounds;
 
 /// The state of a pass after a read.
+#[derive(Debug, Default)]
 pub(super) enum Progress {
     Continues,
     /// The log has changed or cannot be read.
+    #[default]
     Failed,
     Done(Outcome),
 }
@@ -49,13 +55,39 @@ pub(super) struct Pass {
     /// Tombstones before this offset are removed.
     expired: Offset,
     outcome: Outcome,
+    read: Read,
 }
 
-/// Whether the message is data of an aborted transaction; `None` for a marker.
-fn is_aborted(state: &QueueState, offset: Offset, message: &Message) -> Option<bool> {
-    let Some(transaction) = message.envelope.transaction() else { return Some(false) };
-    let aborted = || state.notes().and_then(|notes| notes.aborted_from(transaction.producer, offset)).is_some();
-    (transaction.part == Part::Data).then(aborted)
+/// The entries of one read, the state of the replica at that time, and the result.
+#[derive(Debug, Default)]
+struct Read {
+    entries: Vec<Bytes>,
+    /// The offsets of the data of aborted transactions.
+    aborted: BTreeSet<Offset>,
+    /// The entry with the oldest message.
+    oldest: Index,
+    stable: Offset,
+    end: Offset,
+    removes_tombstones: bool,
+    /// The new entries, each with the size of the old one.
+    rewritten: Vec<(Index, usize, Bytes)>,
+    progress: Progress,
+}
+
+impl Read {
+    /// Whether the message is data of an aborted transaction; `None` for a marker.
+    fn is_aborted(&self, offset: Offset, message: &Message) -> Option<bool> {
+        message.envelope.transaction().is_none_or(|it| it.part == Part::Data).then(|| self.aborted.contains(&offset))
+    }
+}
+
+fn aborted_in(entries: &[Bytes], state: &QueueState) -> BTreeSet<Offset> {
+    let Some(notes) = state.notes().filter(|notes| notes.aborted_transactions() > 0) else { return BTreeSet::new() };
+    let is_aborted = |(offset, message): &(Offset, Message)| {
+        message.envelope.transaction().is_some_and(|it| notes.aborted_from(it.producer, *offset).is_some())
+    };
+    // An entry that cannot be decoded fails the pass when it is examined.
+    entries.iter().flat_map(record::messages).flatten().filter(is_aborted).map(|(offset, _)| offset).collect()
 }
 
 impl Pass {
@@ -71,6 +103,7 @@ impl Pass {
             offsets: FxHashMap::default(),
             expired,
             outcome: Outcome { clean, ..Outcome::default() },
+            read: Read::default(),
         }
     }
 
@@ -79,35 +112,72 @@ impl Pass {
         self.next.max(replica.base().index.next())
     }
 
-    pub(super) fn on_read(&mut self, entries: &[Bytes], log: &mut Log<'_>, settings: &Settings) -> Progress {
-        let is_current = |entry: &Bytes| record::position(entry).is_ok_and(|position| log.replica.holds(position));
-        if entries.is_empty() || !entries.iter().all(is_current) || log.replica.commit() < self.last {
-            return Progress::Failed;
-        }
-        let progress = match self.rewrites_from {
-            None => self.collect(entries, log.replica, settings),
-            Some(first) => self.rewrite(first, entries, log, settings),
-        };
-        progress.unwrap_or(Progress::Failed)
+    /// Whether the entries are still those of the replica's log.
+    fn is_current(&self, entries: &[Bytes], replica: &Replica) -> bool {
+        let is_held = |entry: &Bytes| record::position(entry).is_ok_and(|position| replica.holds(position));
+        !entries.is_empty() && entries.iter().all(is_held) && replica.commit() >= self.last
     }
 
-    fn collect(&mut self, entries: &[Bytes], replica: &Replica, settings: &Settings) -> Option<Progress> {
+    pub(super) fn load(&mut self, entries: &[Bytes], replica: &Replica) {
+        let entries = if self.is_current(entries, replica) { entries } else { &[] };
+        if self.rewrites_from.is_some() && !is_fully_replicated(replica) {
+            self.expired = Offset(0);
+        }
         let (state, bounds) = (replica.queue_state(), bounds(replica.queue_state()));
+        self.read = Read {
+            entries: entries.to_vec(),
+            aborted: aborted_in(entries, state),
+            oldest: replica.locate(bounds.first),
+            stable: bounds.stable,
+            end: state.next_offset(),
+            ..Read::default()
+        };
+    }
+
+    pub(super) fn examine(&mut self, keys: &KeyFormat, max_keys: usize) {
+        let progress = match self.rewrites_from {
+            _ if self.read.entries.is_empty() => None,
+            None => self.collect(keys, max_keys),
+            Some(_) => self.rewrite(keys),
+        };
+        self.read.progress = progress.unwrap_or_default();
+    }
+
+    pub(super) fn apply(&mut self, log: &mut Log<'_>) -> Progress {
+        let Read { entries, removes_tombstones, rewritten, progress, .. } = std::mem::take(&mut self.read);
+        // The replica may have changed while the entries were examined.
+        let is_valid =
+            self.is_current(&entries, log.replica) && (!removes_tombstones || is_fully_replicated(log.replica));
+        if !is_valid || matches!(progress, Progress::Failed) {
+            return Progress::Failed;
+        }
+        self.has_rewritten |= !rewritten.is_empty();
+        let is_over = self.has_rewritten && matches!(progress, Progress::Done(_));
+        let over = self.rewrites_from.filter(|_| is_over).map(|first| (first, self.last));
+        if !rewritten.is_empty() || over.is_some() {
+            log.replica.rewrite(log.clock, rewritten, over, log.actions);
+        }
+        progress
+    }
+
+    fn collect(&mut self, keys: &KeyFormat, max_keys: usize) -> Option<Progress> {
         let mut is_complete = false;
-        for entry in entries {
-            let (position, end) = (record::position(entry).ok()?, Offset(record::offsets(entry).ok()?.end));
-            self.outcome.is_full = self.offsets.len() >= settings.cleaner_keys;
+        for entry in &self.read.entries {
+            let (position, offsets) = (record::position(entry).ok()?, record::offsets(entry).ok()?);
+            let end = Offset(offsets.end);
+            // A full pass leaves its tombstones to the next one, which begins only if there are further messages.
+            self.outcome.is_full = self.offsets.len() >= max_keys && !offsets.is_empty();
             is_complete = self.outcome.is_full
                 || position.index > self.last
-                || end > bounds.stable
+                || end > self.read.stable
                 || record::time(entry).ok()? > self.newest;
             if is_complete {
                 break;
             }
             for (offset, message) in record::messages(entry).ok()? {
-                if is_aborted(state, offset, &message) == Some(false) {
+                if self.read.is_aborted(offset, &message) == Some(false) {
                     // Records that cannot be read supersede nothing.
-                    let _ = (settings.keys.keys)(&message, &mut |nth, key, _| {
+                    let _ = (keys.keys)(&message, &mut |nth, key, _| {
                         self.offsets.extend(key.map(|key| (hash(key.iter()), Offset(offset.0 + u64::from(nth)))));
                     });
                 }
@@ -115,7 +185,7 @@ impl Pass {
             (self.next, self.outcome.clean) = (position.index.next(), Clean { last: position, end });
         }
         if is_complete || self.next > self.last {
-            (self.next, self.last) = (replica.locate(bounds.first), self.outcome.clean.last.index);
+            (self.next, self.last) = (self.read.oldest, self.outcome.clean.last.index);
             self.rewrites_from = Some(self.next);
             if self.next > self.last || self.outcome.clean.end <= self.from {
                 return Some(Progress::Done(self.outcome));
@@ -124,42 +194,33 @@ impl Pass {
         Some(Progress::Continues)
     }
 
-    fn rewrite(&mut self, first: Index, entries: &[Bytes], log: &mut Log<'_>, settings: &Settings) -> Option<Progress> {
-        if !is_fully_replicated(log.replica) {
-            self.expired = Offset(0);
-        }
-        let mut rewritten = Vec::new();
-        for entry in entries {
-            let index = record::position(entry).ok()?.index;
+    fn rewrite(&mut self, keys: &KeyFormat) -> Option<Progress> {
+        for entry in self.read.entries.clone() {
+            let index = record::position(&entry).ok()?.index;
             self.next = index.next();
             if index > self.last {
                 break;
             }
-            let edited = record::edit(entry, |offset, message| self.edit(offset, message, log.queue_state(), settings));
-            rewritten.extend(edited.ok()?.map(|edited| (index, entry.len(), edited)));
+            let edited = record::edit(&entry, |offset, message| self.edit(offset, message, keys)).ok()?;
+            self.read.rewritten.extend(edited.map(|edited| (index, entry.len(), edited)));
         }
-        self.has_rewritten |= !rewritten.is_empty();
-        let is_done = self.next > self.last;
-        let over = (is_done && self.has_rewritten).then_some((first, self.last));
-        if !rewritten.is_empty() || over.is_some() {
-            log.replica.rewrite(log.clock, rewritten, over, log.actions);
-        }
-        Some(if is_done { Progress::Done(self.outcome) } else { Progress::Continues })
+        Some(if self.next > self.last { Progress::Done(self.outcome) } else { Progress::Continues })
     }
 
-    fn edit(&mut self, first: Offset, message: &Message, state: &QueueState, settings: &Settings) -> Edit {
-        match is_aborted(state, first, message) {
+    fn edit(&mut self, first: Offset, message: &Message, keys: &KeyFormat) -> Edit {
+        match self.read.is_aborted(first, message) {
             None => return Edit::Keep,
             Some(true) => return Edit::Remove,
             Some(false) => {}
         }
         let (mut removed, mut has_others) = (Vec::new(), false);
-        let read = (settings.keys.keys)(message, &mut |nth, key, is_tombstone| {
+        let read = (keys.keys)(message, &mut |nth, key, is_tombstone| {
             let offset = Offset(first.0 + u64::from(nth));
             let newest = key.and_then(|key| self.offsets.get(&hash(key.iter()))).copied();
             // The stream's last record stays, so that a reader can tell that it has reached the end.
-            let is_last = offset.0 + 1 == state.next_offset().0;
+            let is_last = offset.0 + 1 == self.read.end.0;
             let has_expired = is_tombstone && newest == Some(offset) && offset < self.expired && !is_last;
+            self.read.removes_tombstones |= has_expired;
             if newest > Some(offset) || has_expired {
                 removed.push(nth);
             } else {
@@ -171,7 +232,7 @@ impl Pass {
         let edit = read.and_then(|()| match (removed.is_empty(), has_others) {
             (true, _) => Ok(Edit::Keep),
             (false, false) => Ok(Edit::Remove),
-            (false, true) => (settings.keys.retain)(message, &keep).map(Edit::ReplaceBody),
+            (false, true) => (keys.retain)(message, &keep).map(Edit::ReplaceBody),
         });
         edit.unwrap_or_else(|_| {
             // The batch may have a record that a later tombstone deletes.

@@ -123,6 +123,8 @@ pub(crate) struct Leader {
     postponed_settles: Vec<(Process, Vec<Offset>, SettleReason)>,
     recipients: Recorder,
     review: Review,
+    /// Since when a selective consumer has had room and unexamined messages. Tracked only with a length limit.
+    selecting_since: Option<Moment>,
     /// This process gave up its right to deliver: the queue is being handed over (§6.5).
     pub(crate) released: bool,
     /// Exists once the inherited log is committed.
@@ -215,6 +217,7 @@ impl Leader {
             rules,
             takeover,
             postponed_settles: Vec::new(),
+            selecting_since: None,
             recipients: Recorder::default(),
             review: Review { delay: cluster.settings.review_delay, due: None },
             released: false,
@@ -309,7 +312,7 @@ impl Leader {
         });
         let read = self.statistics.missing(queue, &self.supply.bodies).filter(|_| self.rules.kind != Kind::Delayed);
         let read = read.map(|(_, at)| at);
-        [message, self.usage.due(&self.rules), self.moves.next_retry(), self.rotation.due, self.review.due, read]
+        [message, self.usage.due(&self.rules), self.moves.due(), self.rotation.due, self.review.due, read]
             .into_iter()
             .flatten()
             .min()
@@ -518,7 +521,7 @@ impl Leader {
         }
         self.follow_commands(log, cluster);
         self.moves.retry(cluster.now, cluster.settings);
-        self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.settings);
+        self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.now, cluster.settings);
         self.record_mover(log, cluster);
         self.note_usage(log);
         self.key_expiry.run(&self.rules, cluster.wall, log);

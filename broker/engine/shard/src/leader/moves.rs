@@ -23,6 +23,11 @@ use crate::bodies::{Bodies, Budget, Taker};
 use crate::settings::Settings;
 use crate::step::{Deferral, Transfer};
 
+/// Each batch costs commits in two queues. Messages that keep coming due are therefore collected for this many
+/// microseconds, after a burst of so many small batches.
+const PACE: u64 = 10_000;
+const BURST: u64 = 16;
+
 /// What the mover has of a message.
 #[derive(Debug, Serialize, Deserialize)]
 struct Moving {
@@ -39,6 +44,9 @@ pub(crate) struct Moves {
     /// Messages that have come due are handed out in sweeps over the log, and this one continues at this offset.
     /// Going back for each new one would read an entry per message.
     sweep: u64,
+    /// When the small batches so far would have been handed out at [`PACE`], and when the next one may be, if it waits.
+    paced_until: Moment,
+    resume_at: Option<Moment>,
     /// Handed to the mover.
     moving: FxHashMap<u64, Moving>,
     moving_bytes: usize,
@@ -121,9 +129,9 @@ impl Moves {
         }
     }
 
-    /// When [`Moves::retry`] has work next.
-    pub(super) fn next_retry(&self) -> Option<Moment> {
-        self.backlogs.due()
+    /// When [`Moves::retry`] or [`Moves::fill`] has work next.
+    pub(super) fn due(&self) -> Option<Moment> {
+        self.backlogs.due().into_iter().chain(self.resume_at).min()
     }
 
     /// The number of messages that wait for a target queue or a route.
@@ -193,14 +201,31 @@ impl Moves {
         bodies: &mut Bodies,
         budget: &mut Budget,
         queue_state: &QueueState,
+        now: Moment,
         settings: &Settings,
     ) {
+        let (is_paced, before) = (self.has_only_few_due(settings), self.out.len());
+        let earliest = Moment(self.paced_until.0.saturating_sub(BURST * PACE));
+        self.resume_at = (is_paced && now < earliest).then_some(earliest);
+        if self.resume_at.is_some() {
+            return;
+        }
         while self.has_room(settings)
             && let Some((offset, reason)) = self.first()
             && let Some(message) = bodies.take(offset, Taker::Mover, budget)
         {
             self.hand_out(offset, reason, message, queue_state);
         }
+        if is_paced && self.out.len() > before {
+            self.paced_until = self.paced_until.max(now).plus_micros(PACE);
+        }
+    }
+
+    /// Whether the waiting messages have all come due, and fill less than half of the window.
+    fn has_only_few_due(&self, settings: &Settings) -> bool {
+        let count: u64 = self.waiting.values().map(RangeSet::len).sum();
+        (1..settings.transfer_messages as u64 / 2).contains(&count)
+            && self.waiting.iter().all(|(reason, waiting)| is_timed(*reason) || waiting.is_empty())
     }
 
     /// Up to `limit` of the messages that are handed out next.

@@ -32,6 +32,9 @@ fn settle_reason(reason: Reason) -> SettleReason {
     }
 }
 
+/// How long the length limits wait for selectors that have not caught up, in microseconds.
+const SELECTION_GRACE: u64 = 1_000_000;
+
 impl Leader {
     /// The applied catalog has changed the queue's rules.
     pub(crate) fn adopt(&mut self, rules: &Arc<Rules>, log: &mut Log<'_>) {
@@ -167,7 +170,10 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         // A consumer that has room is waiting only for the next body or for the watermark, unless all
         // messages wait for their groups.
-        if queue.has_room() && queue.head().is_some() || queue.is_selecting() {
+        self.selecting_since = queue.is_selecting().then(|| self.selecting_since.unwrap_or(log.clock.now));
+        let is_selecting =
+            self.selecting_since.is_some_and(|since| log.clock.now.micros_since(since) < SELECTION_GRACE);
+        if queue.has_room() && queue.head().is_some() || is_selecting {
             return;
         }
         let (max_length, max_bytes) = self.limits.current(&self.rules, log.queue_state(), queue.next_offset(), || {

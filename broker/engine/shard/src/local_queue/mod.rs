@@ -34,7 +34,7 @@ use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Figures;
-use crate::step::{Deferral, Discard, Effects, Local};
+use crate::step::{AlarmKind, Deferral, Discard, Effects, Local};
 use crate::stream::Stream;
 pub(crate) use idle::Concern;
 use leading::Leading;
@@ -476,7 +476,11 @@ impl LocalQueue {
                         let request = leader.pump(&mut log, turn.budget, &turn.cluster, self.auto_delete);
                         turn.effects.requests.extend(request.map(|request| (self.queue, request)));
                     }
-                    Leading::Stream(stream) => stream.pump(&mut log, turn.budget, &turn.cluster),
+                    Leading::Stream(stream) => {
+                        stream.pump(&mut log, turn.budget, &turn.cluster);
+                        let notice = stream.eviction_notice(log.replica);
+                        turn.effects.alarms.extend(notice.map(|text| (self.queue, AlarmKind::Evicted, text)));
+                    }
                 }
             }
             self.note_counters(turn);

@@ -11,7 +11,7 @@ use super::{Copy, LocalQueue, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::leader::Log;
 use crate::seek::Wanted;
-use crate::step::{AlarmKind, IncidentKind, ReadRequest};
+use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 
 /// The part of a queue that needs a read.
 #[derive(Clone, Copy, Debug)]
@@ -114,11 +114,12 @@ impl LocalQueue {
         match reader {
             Reader::Replica(_) => {}
             Reader::Cleaner => {
-                if let Some(Copy { replica, cleaner: Some(cleaner), .. }) = self.copy.as_deref_mut() {
+                if let Some(Copy { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
-                    cleaner.on_read(request, &entries, &mut log, turn.cluster.settings);
-                    if let (Some(Leading::Stream(stream)), false) = (&mut self.leading, cleaner.is_busy()) {
-                        stream.compacted(turn.budget);
+                    if let Some(work) = cleaner.on_read(request, &entries, &mut log, turn.cluster.settings) {
+                        let request = turn.reads.ask((self.queue, *life), Reader::Cleaner, first, 0).request;
+                        cleaner.asked(request);
+                        turn.effects.jobs.push(Job { request, work });
                     }
                     self.absorb(turn);
                 }
@@ -144,6 +145,9 @@ impl LocalQueue {
             return;
         };
         let (cleaner, settings) = (copy.cleaner.get_or_insert_default(), turn.cluster.settings);
+        if let (true, Some(Leading::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
+            stream.compacted(turn.budget);
+        }
         if let Some(first) =
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {

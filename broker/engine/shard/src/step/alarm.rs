@@ -8,6 +8,8 @@ pub enum AlarmKind {
     /// Part of this node's replica is unreadable. It is only logged, because the catalog shows the damage until it is
     /// repaired.
     Damaged,
+    /// A table has reached its limit, and has dropped rows. It is only logged.
+    Evicted,
     /// The node records it until an operator acknowledges it.
     Incident(IncidentKind),
 }

@@ -22,10 +22,14 @@ pub struct QueueStatus {
     pub unacked: u64,
     /// Bytes of all messages. The size of a long backlog from before this process led is estimated.
     pub bytes: u64,
+    /// The bytes that count against a quota: an estimate that also includes properties, and is at least `bytes`.
+    pub stored: u64,
     /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
     pub deferred: u64,
     /// Leader only: the message groups that have messages in the queue.
     pub groups: u64,
+    /// The sizes of the tables that named clients grow.
+    pub tables: Tables,
     /// Consumers on all nodes.
     pub consumers: u32,
     /// Consumers are waiting and no message is ready (leader only).
@@ -52,6 +56,17 @@ pub struct QueueStatus {
     pub totals: Totals,
     /// The part of `totals` that earlier leaders counted.
     pub inherited: Totals,
+}
+
+/// The numbers of rows in the tables of §4.10 and §4.12.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tables {
+    /// Stored positions. In a coordinator stream, these are Kafka's groups and transactional IDs.
+    pub positions: u32,
+    /// Producers of both kinds.
+    pub producers: u32,
+    /// Aborted transactions whose markers are retained.
+    pub aborted: u32,
 }
 
 /// The only consumer of a queue that gets messages.

@@ -28,6 +28,7 @@ use warren_queue_messages::{
     Bounds, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, StreamFilter, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
+use warren_replication::producers::MAX_NAMED_PRODUCERS;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Committed, Proposal, Terms};
@@ -82,6 +83,8 @@ pub(crate) struct Stream {
     departed: Departed,
     senders: Senders,
     named: NamedRequests,
+    /// The number of named producers at the last turn.
+    named_producers: usize,
     drains: Drains,
     /// When retention was last checked, and whether the log has grown since.
     looked: Option<Moment>,
@@ -116,6 +119,7 @@ impl Stream {
             retention: Retention { max_bytes: rules.max_bytes, max_age },
             limits: Limits::default(),
             late: None,
+            named_producers: 0,
             readers: None,
             filters: FxHashMap::default(),
             pages: Pages::default(),
@@ -480,6 +484,16 @@ impl Stream {
             let reason = if too_large { SettleReason::Dropped } else { SettleReason::Expired };
             log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), reason });
         }
+    }
+
+    /// A text for the log if the stream has forgotten named publishers since the last call. Their repeated messages are
+    /// no longer recognized.
+    pub(crate) fn eviction_notice(&mut self, replica: &Replica) -> Option<String> {
+        let named = replica.newest_producers()?.named();
+        let before = std::mem::replace(&mut self.named_producers, named);
+        (named < before && !self.rules.standby).then(|| {
+            format!("the stream has more than {MAX_NAMED_PRODUCERS} named publishers, and has forgotten the idlest sixteenth")
+        })
     }
 
     /// Keeps a message that must not be sent without a lease.

@@ -109,6 +109,11 @@ impl Searches {
         self.waiting.is_empty() && self.reads.is_empty()
     }
 
+    /// Ignores the answers to the reads under way, and asks again.
+    pub(super) fn repeat_reads(&mut self) {
+        self.waiting.extend(self.reads.drain().flat_map(|(_, read)| read.searches));
+    }
+
     /// Ends the search of a reader or fetch that is gone, or has started again.
     pub(super) fn forget(&mut self, by: Searcher) {
         self.waiting.retain(|search| search.by != by);

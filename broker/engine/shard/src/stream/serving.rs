@@ -73,8 +73,10 @@ impl Stream {
         self.searches.read(replica, ask);
     }
 
-    /// A pass of key compaction has ended. Pages must not keep a record longer than the log keeps its tombstone.
+    /// A pass of key compaction is in the store. Pages must not keep a record longer than the log keeps its tombstone,
+    /// and a read that is under way may return such a record.
     pub(crate) fn compacted(&mut self, budget: &mut Budget) {
+        self.searches.repeat_reads();
         self.pages.clear(budget);
     }
 

@@ -66,6 +66,11 @@ pub(super) struct Partial {
 }
 
 impl Incoming {
+    /// The bytes of an incomplete body that have arrived.
+    pub(super) fn buffered(&self) -> usize {
+        if let Self::Body(partial) = self { partial.body.len() } else { 0 }
+    }
+
     /// Takes a frame. Returns the command if it is now complete.
     ///
     /// # Errors

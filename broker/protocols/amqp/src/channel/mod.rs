@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use warren_amqp::{Arguments as _, MethodId, Payload, basic};
 use warren_broker::direct::Reply as DirectReply;
 use warren_clients::channel::{self as shared, Publish};
-use warren_clients::context::{Context, ProposalResult, QueueEvent};
+use warren_clients::context::{Context, ProposalResult, QueueEvent, Retained};
 use warren_clients::{ChannelError, LimitError};
 
 use crate::fault::Fault;
@@ -27,6 +27,7 @@ use encoder::{Encoder, Replies};
 pub(crate) struct Channel {
     pub(crate) inner: shared::Channel,
     incoming: Incoming,
+    retained: Retained,
     replies: Replies,
     /// The last executed method, to which asynchronous errors are attributed.
     method: MethodId,
@@ -49,6 +50,7 @@ impl Channel {
         Ok(Self {
             inner: shared::Channel::open(ctx, number)?,
             incoming: Incoming::default(),
+            retained: Retained::default(),
             replies: Replies::new(number),
             method: MethodId::default(),
             deferred: VecDeque::new(),
@@ -72,7 +74,9 @@ impl Channel {
     }
 
     pub(crate) fn on_frame(&mut self, ctx: &mut Context, out: &mut Output, payload: Payload) -> Result<(), Fault> {
-        let Some(command) = self.incoming.on_frame(payload, ctx.settings().max_message_size)? else { return Ok(()) };
+        let command = self.incoming.on_frame(payload, ctx.settings().max_message_size)?;
+        self.retained.set(ctx, self.incoming.buffered())?;
+        let Some(command) = command else { return Ok(()) };
         if !self.inner.is_waiting() {
             return self.execute(ctx, out, command);
         }

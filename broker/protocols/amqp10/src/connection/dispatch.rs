@@ -33,7 +33,8 @@ impl Client {
             }
             self.renew_token();
         }
-        Ok(())
+        // These frames may have exhausted a quota.
+        Ok(self.update_alarm()?)
     }
 
     fn begin(&mut self, channel: u16, begin: &Begin) -> Result<(), Fault> {

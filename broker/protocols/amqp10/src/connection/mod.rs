@@ -195,7 +195,7 @@ impl Client {
     }
 
     fn update_alarm(&mut self) -> Result<(), Fault> {
-        let has_alarm = self.connection.has_alarm();
+        let has_alarm = self.connection.stops_publishers();
         if std::mem::replace(&mut self.wire.out.has_alarm, has_alarm) != has_alarm {
             self.with_each_link(|| LinkInput::Confirm)?;
         }

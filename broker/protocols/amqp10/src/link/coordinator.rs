@@ -53,8 +53,8 @@ impl Coordinator {
         Self { inbound, number, requests: VecDeque::new(), stage: Stage::Waiting, failure: None }
     }
 
-    pub(super) fn on_transfer(&mut self, transfer: Transfer, payload: Bytes) -> Result<(), Fault> {
-        let Some(received) = self.inbound.on_transfer(transfer, payload)? else { return Ok(()) };
+    pub(super) fn on_transfer(&mut self, turn: &Turn<'_>, transfer: Transfer, payload: Bytes) -> Result<(), Fault> {
+        let Some(received) = self.inbound.on_transfer(turn.ctx, transfer, payload)? else { return Ok(()) };
         if received.is_settled {
             return Err(Fault::link(condition::ILLEGAL_STATE, "a request to the coordinator must not be settled"));
         }

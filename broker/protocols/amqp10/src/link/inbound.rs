@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp10::condition;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Attach, Transfer};
+use warren_clients::context::{Context, Retained};
 use warren_clients::report::LinkReport;
 
 use super::Turn;
@@ -33,12 +34,21 @@ pub(crate) struct Inbound {
     allowed: u32,
     /// A delivery whose last frame is missing, and its payload so far.
     partial: Option<Box<(Received, BytesMut)>>,
+    retained: Retained,
 }
 
 impl Inbound {
     pub(crate) fn new(attach: &Attach, max_size: u64) -> Self {
         let delivery_count = attach.initial_delivery_count.unwrap_or(0);
-        Self { handle: attach.handle, max_size, delivery_count, credit: 0, allowed: 0, partial: None }
+        Self {
+            handle: attach.handle,
+            max_size,
+            delivery_count,
+            credit: 0,
+            allowed: 0,
+            partial: None,
+            retained: Retained::default(),
+        }
     }
 
     #[inline]
@@ -65,7 +75,19 @@ impl Inbound {
 
     /// Takes a frame, and returns the delivery if it is now complete.
     #[inline]
-    pub(crate) fn on_transfer(&mut self, transfer: Transfer, payload: Bytes) -> Result<Option<Received>, Fault> {
+    pub(crate) fn on_transfer(
+        &mut self,
+        ctx: &Context,
+        transfer: Transfer,
+        payload: Bytes,
+    ) -> Result<Option<Received>, Fault> {
+        let received = self.assemble(transfer, payload)?;
+        self.retained.set(ctx, self.partial.as_ref().map_or(0, |partial| partial.1.len()))?;
+        Ok(received)
+    }
+
+    #[inline]
+    fn assemble(&mut self, transfer: Transfer, payload: Bytes) -> Result<Option<Received>, Fault> {
         let Transfer { delivery_id, settled, more, state, aborted, .. } = transfer;
         let Some(mut partial) = self.partial.take() else {
             let id = self.begin(delivery_id, transfer.message_format, payload.len())?;

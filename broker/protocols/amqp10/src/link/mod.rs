@@ -211,7 +211,7 @@ impl Link {
         match &mut self.role {
             Role::Publisher(publisher) => publisher.on_transfer(&mut self.channel, turn, transfer, payload),
             Role::Management(management) => management.on_transfer(turn, transfer, payload),
-            Role::Coordinator(coordinator) => coordinator.on_transfer(transfer, payload),
+            Role::Coordinator(coordinator) => coordinator.on_transfer(turn, transfer, payload),
             Role::None | Role::Consumer(_) => {
                 Err(Fault::link(condition::NOT_ALLOWED, "the client is the link's receiver"))
             }

@@ -4,6 +4,7 @@ use warren_amqp::{FieldTable, ShortStr, Value as Field};
 use warren_amqp10::messaging::{DeliveryState, Source, Target, TargetOrCoordinator};
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_amqp10::{Symbols, Value, condition};
+use warren_broker::direct;
 use warren_clients::channel::{Declare, unique_name};
 
 use super::consumer::{Consumer, Kind};
@@ -174,6 +175,24 @@ impl Link {
         let arguments: FieldTable =
             arguments.into_iter().map(|(name, value)| (ShortStr::from_static(name), value)).collect();
         self.steps.push_back(Step::Consume { arguments, exclusive });
+        self.check_first(turn);
         Ok(Role::Consumer(consumer))
+    }
+
+    /// Precedes the steps of a consumer that change the catalog by a check of all their permissions.
+    fn check_first(&mut self, turn: &Turn<'_>) {
+        let is_missing = turn.ctx.broker().catalog().queue_named(&turn.ctx.info().vhost, &self.queue).is_err();
+        let declares = |step: &Step| match step {
+            Step::EnsureQueue { .. } => is_missing && !direct::Address::is_reserved(&self.queue),
+            step => matches!(step, Step::Declare(_)),
+        };
+        if self.steps.iter().any(declares) {
+            let source = self.steps.iter().find_map(|step| match step {
+                Step::Bind { exchange, key } => Some((exchange.clone(), key.clone())),
+                _ => None,
+            });
+            let queue = if self.queue.is_empty() { unique_name("amq.gen") } else { self.queue.clone() };
+            self.steps.push_front(Step::CheckNewConsumer { queue, source });
+        }
     }
 }

@@ -120,7 +120,7 @@ impl Publisher {
         transfer: Transfer,
         payload: Bytes,
     ) -> Result<(), Fault> {
-        let Some(received) = self.inbound.on_transfer(transfer, payload)? else { return Ok(()) };
+        let Some(received) = self.inbound.on_transfer(turn.ctx, transfer, payload)? else { return Ok(()) };
         self.window.on_message(received.payload.len());
         if channel.is_waiting() {
             turn.shared.transactions.set_deferred(received.state.as_ref(), true);
@@ -142,7 +142,8 @@ impl Publisher {
             self.publish(channel, turn, received)?;
         }
         self.confirms.trim();
-        let (credit, share) = (self.inbound.credit(), Amount::share(turn.ctx.settings(), turn.shared.publishers));
+        let credit = self.inbound.credit();
+        let share = Amount::share(turn.ctx.settings(), turn.shared.publishers).within(turn.ctx.allowance(), turn.shared.publishers);
         let unconfirmed = Amount {
             messages: channel.unconfirmed() + self.deferred.len(),
             bytes: channel.unconfirmed_bytes() + self.deferred_bytes,

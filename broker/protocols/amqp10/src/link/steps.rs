@@ -15,6 +15,11 @@ use crate::jms;
 pub(super) enum Step {
     /// Checks that the user may publish to this exchange.
     CheckExchange(ShortStr),
+    /// Checks that the user may declare, bind and consume from a queue with this name, before any of that is done.
+    CheckNewConsumer {
+        queue: String,
+        source: Option<(ShortStr, ShortStr)>,
+    },
     /// Checks that the queue exists.
     CheckQueue,
     /// Declares a durable queue unless the queue exists, whatever its arguments are.
@@ -81,6 +86,10 @@ impl Link {
             match step {
                 Step::CheckExchange(exchange) => {
                     Ok(ctx.operate(|it| it.access.check_publish(it.catalog, exchange.as_str()).map(drop))?)
+                }
+                Step::CheckNewConsumer { queue, source } => {
+                    let source = source.as_ref().map(|(exchange, key)| (exchange.as_str(), key.as_str()));
+                    Ok(ctx.operate(|it| it.check_new_consumer(&queue, source))?)
                 }
                 Step::CheckQueue | Step::EnsureQueue { .. } if direct::Address::is_reserved(&name) => {
                     channel.declare_queue(ctx, Declare { name, passive: true, ..Declare::default() })

@@ -2,6 +2,7 @@
 //! budget of the whole connection.
 
 use warren_clients::Settings;
+use warren_clients::quota::Allowance;
 
 /// The maximum of the credit and the unconfirmed messages together.
 const MAX_WINDOW: usize = 16_384;
@@ -27,6 +28,13 @@ impl Amount {
             messages: (settings.publish_budget_messages / shares).clamp(1, MAX_WINDOW),
             bytes: (settings.publish_budget / shares).max(MIN_SHARE),
         }
+    }
+
+    /// Lowers a share to the link's part of what a quota allows, because a client may use all of its credit at once.
+    #[inline]
+    pub(super) fn within(self, allowance: Option<Allowance>, links: usize) -> Self {
+        let lower = |share: usize, allowed: usize| share.min(allowed.div_ceil(links.max(1)));
+        allowance.map_or(self, |it| Self { messages: lower(self.messages, it.messages), bytes: lower(self.bytes, it.bytes) })
     }
 }
 

@@ -70,7 +70,7 @@ impl Management {
     }
 
     pub(crate) fn on_transfer(&mut self, turn: &mut Turn<'_>, transfer: Transfer, payload: Bytes) -> Result<(), Fault> {
-        let Some(received) = self.inbound.on_transfer(transfer, payload)? else { return Ok(()) };
+        let Some(received) = self.inbound.on_transfer(turn.ctx, transfer, payload)? else { return Ok(()) };
         let sections = Sections::parse(&received.payload)?;
         let body = sections.body_values().next().unwrap_or_default();
         sections.validate().and_then(|()| body.validate())?;

@@ -127,6 +127,23 @@ export const limit = (where, name, now, limits) =>
       ask('PUT', where, { body: Object.fromEntries(Object.entries(values).map(([key, value]) => [key, value ?? -1])) }),
   });
 
-/** @param {Record<string, number>} now @param {[string, string][]} limits @returns {[string, string][]} */
-export const limitRows = (now, limits) =>
-  limits.map(([key, label]) => [label, key in now ? String(now[key]) : 'unlimited']);
+/**
+ * The limits that virtual hosts and users have in common.
+ * @type {[string, string][]}
+ */
+export const RATE_LIMITS = [
+  ['max-publish-rate', 'Max messages per second'],
+  ['max-publish-byte-rate', 'Max bytes per second'],
+];
+
+/**
+ * @param {Record<string, number>} now
+ * @param {[string, string][]} limits
+ * @param {Record<string, number>} usage
+ * @returns {[string, string][]}
+ */
+export const limitRows = (now, limits, usage = {}) =>
+  limits.map(([key, label]) => {
+    const used = key in usage ? ` (${usage[key]} used)` : '';
+    return [label, key in now ? `${now[key]}${used}` : 'unlimited'];
+  });

@@ -4,16 +4,13 @@ import { ask, get, path } from '../lib/api.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { facts, table } from '../lib/list.js';
-import { limit, limitRows, permissions } from '../lib/permissions.js';
+import { limit, limitRows, permissions, RATE_LIMITS } from '../lib/permissions.js';
 import { to } from '../lib/place.js';
 import { who } from '../lib/who.js';
 import { edit, tagsOf } from './users.js';
 
 /** @type {[string, string][]} */
-const LIMITS = [
-  ['max-connections', 'Max connections'],
-  ['max-channels', 'Max channels'],
-];
+const LIMITS = [['max-connections', 'Max connections'], ['max-channels', 'Max channels'], ...RATE_LIMITS];
 
 /** @param {string} name */
 export default function user(name) {
@@ -22,14 +19,15 @@ export default function user(name) {
     title: name,
     every: 15,
     load: async () => {
-      const [one, allowed, topics] = await Promise.all([
+      const [one, allowed, topics, limits] = await Promise.all([
         get(where),
         get(`${where}/permissions`),
         get(`${where}/topic-permissions`),
+        get(path`user-limits/${name}`),
       ]);
-      return { one, allowed, topics };
+      return { one, allowed, topics, usage: limits[0]?.usage };
     },
-    show: (/** @type {any} */ { one, allowed, topics }) => {
+    show: (/** @type {any} */ { one, allowed, topics, usage }) => {
       const remove = () =>
         dialog.destroy({
           title: `Delete user ${name}?`,
@@ -95,7 +93,7 @@ export default function user(name) {
           h('button', { class: 'risky apart', onclick: close }, 'Close connections…'),
           h('button', { class: 'risky', onclick: remove }, 'Delete…'),
         ),
-        h('div', { class: 'card' }, facts(...limitRows(one.limits, LIMITS))),
+        h('div', { class: 'card' }, facts(...limitRows(one.limits, LIMITS, usage))),
         permissions(allowed, { user: name }, who.vhosts),
         h(
           'section',

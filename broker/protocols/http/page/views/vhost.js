@@ -5,7 +5,7 @@ import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { count, number } from '../lib/format.js';
 import { facts } from '../lib/list.js';
-import { limit, limitRows, permissions } from '../lib/permissions.js';
+import { limit, limitRows, permissions, RATE_LIMITS } from '../lib/permissions.js';
 import { to } from '../lib/place.js';
 import { choose, may, who } from '../lib/who.js';
 import { edit } from './vhosts.js';
@@ -14,6 +14,8 @@ import { edit } from './vhosts.js';
 const LIMITS = [
   ['max-connections', 'Max connections'],
   ['max-queues', 'Max queues'],
+  ...RATE_LIMITS,
+  ['max-stored-bytes', 'Max stored bytes'],
 ];
 
 /** @param {string} name */
@@ -23,15 +25,17 @@ export default function vhost(name) {
     title: name === '/' ? 'Virtual host /' : name,
     every: 15,
     load: async () => {
-      const [one, allowed, users, queues] = await Promise.all([
+      const [one, allowed, users, queues, limits] = await Promise.all([
         get(where),
         may.administrate() ? get(`${where}/permissions`) : [],
         may.administrate() ? get('users', { columns: 'name' }) : [],
         get(path`queues/${name}`, { page: 1, page_size: 1, columns: 'name' }),
+        get(path`vhost-limits/${name}`),
       ]);
-      return { one, allowed, users: users.map((/** @type {any} */ user) => user.name), queues: queues.total_count };
+      const names = users.map((/** @type {any} */ user) => user.name);
+      return { one, allowed, users: names, queues: queues.total_count, usage: limits[0]?.usage };
     },
-    show: (/** @type {any} */ { one, allowed, users, queues }) => {
+    show: (/** @type {any} */ { one, allowed, users, queues, usage }) => {
       const remove = () =>
         dialog.destroy({
           title: `Delete virtual host ${name}?`,
@@ -79,7 +83,7 @@ export default function vhost(name) {
             ['Default queue type', one.default_queue_type],
             ['Firehose tracing', one.tracing ? 'enabled' : 'disabled'],
             ['Deletion protection', one.protected_from_deletion ? 'enabled' : 'disabled'],
-            ...limitRows(one.limits, LIMITS),
+            ...limitRows(one.limits, LIMITS, usage),
           ),
         ),
         may.administrate() && permissions(allowed, { vhost: name }, users),

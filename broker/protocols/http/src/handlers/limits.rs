@@ -8,7 +8,7 @@ use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::update::update;
-use warren_catalog::{Command, State, Subject, UserLimits, VhostLimits};
+use warren_catalog::{Command, Quota, State, Subject, Tenant, UserLimits, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_definitions::limits::{amend_user, amend_vhost, of_user, of_vhost};
 
@@ -24,12 +24,17 @@ pub(crate) const PUT: &[Field] = &[required("value", Kind::Any, "a number; a neg
 pub(crate) const PUT_VHOST: &[Field] = &[
     optional("max-connections", Kind::Number, "client connections across all nodes"),
     optional("max-queues", Kind::Number, "queues"),
+    optional(Quota::PUBLISH_RATE, Kind::Number, "published messages per second across all nodes"),
+    optional(Quota::PUBLISH_BYTE_RATE, Kind::Number, "published bytes per second across all nodes"),
+    optional(Quota::STORED_BYTES, Kind::Number, "bytes in one replica of each queue"),
 ];
 
 /// Fields of the body that sets several limits of a user.
 pub(crate) const PUT_USER: &[Field] = &[
     optional("max-connections", Kind::Number, "client connections across all nodes"),
     optional("max-channels", Kind::Number, "channels across all nodes"),
+    optional(Quota::PUBLISH_RATE, Kind::Number, "published messages per second across all nodes"),
+    optional(Quota::PUBLISH_BYTE_RATE, Kind::Number, "published bytes per second across all nodes"),
 ];
 
 /// Parses a body of limits. It keeps all keys, so that unknown ones are rejected.
@@ -41,6 +46,14 @@ fn one(name: String, value: Value) -> Map<String, Value> {
     [(name, value)].into_iter().collect()
 }
 
+/// Adds the cluster's use of each limit of the tenant's quota, if it has one.
+fn with_usage(api: &Api, tenant: &Tenant, mut row: Value) -> Value {
+    if let Some(report) = api.clients.registry().quotas().report(tenant) {
+        row["usage"] = report.named().map(|(name, _, used)| (name, used)).collect();
+    }
+    row
+}
+
 pub(crate) async fn vhosts(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
     list.answer(vhost_rows(&api, &user, None))
 }
@@ -50,7 +63,11 @@ fn vhost_rows(api: &Api, user: &User, only: Option<&str>) -> Vec<Value> {
     let vhosts =
         catalog.vhosts().filter(|(name, _)| only.is_none_or(|only| only == *name) && user.sees(&catalog, name));
     let limits = vhosts.map(|(name, vhost)| (name, of_vhost(&vhost.limits))).filter(|(_, limits)| !limits.is_empty());
-    limits.map(|(vhost, value)| json!({"vhost": vhost, "value": value})).collect()
+    limits
+        .map(|(vhost, value)| {
+            with_usage(api, &Tenant::Vhost(vhost.to_owned()), json!({"vhost": vhost, "value": value}))
+        })
+        .collect()
 }
 
 pub(crate) async fn vhost(
@@ -70,7 +87,9 @@ fn user_rows(api: &Api, only: Option<&str>) -> Vec<Value> {
     let catalog = api.cluster.catalog();
     let users = catalog.users().filter(|(name, _)| only.is_none_or(|only| only == *name));
     let limits = users.map(|(name, user)| (name, of_user(&user.limits))).filter(|(_, limits)| !limits.is_empty());
-    limits.map(|(user, value)| json!({"user": user, "value": value})).collect()
+    limits
+        .map(|(user, value)| with_usage(api, &Tenant::User(user.to_owned()), json!({"user": user, "value": value})))
+        .collect()
 }
 
 pub(crate) async fn user(
@@ -112,7 +131,8 @@ impl Limits for VhostLimits {
         let known = catalog.vhost(&name).map(|vhost| vhost.limits);
         let mut limits = known.map_err(|_| ApiError::not_found("vhost_not_found"))?;
         amend_vhost(wanted, &mut limits)?;
-        Ok(Command::LimitVhost { name, limits })
+        catalog.check_quota(limits.quota)?;
+        Ok(limits.command(name))
     }
 
     fn clear(name: String) -> Command {
@@ -131,7 +151,8 @@ impl Limits for UserLimits {
         let known = catalog.user(&name).map(|user| user.limits);
         let mut limits = known.ok_or_else(|| ApiError::bad_request(format!("no_such_user: {name}")))?;
         amend_user(wanted, &mut limits)?;
-        Ok(Command::LimitUser { name, limits })
+        catalog.check_quota(limits.quota)?;
+        Ok(limits.command(name))
     }
 
     fn clear(name: String) -> Command {

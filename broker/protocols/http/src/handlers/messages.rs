@@ -85,6 +85,7 @@ pub(crate) async fn send(api: &Api, user: &User, vhost: &str, publish: Publish) 
         PublishError::Channel(ChannelError::Operation(error)) => refused(error),
         PublishError::Channel(error) => error.into(),
         PublishError::Blocked(blocked) => blocked.into(),
+        PublishError::Quota(exceeded) => ApiError::too_many(exceeded.to_string(), exceeded.retry_after()),
     })
 }
 
@@ -207,7 +208,7 @@ pub(crate) async fn get(
         && size < MAX_BYTES
         && let Some(fetched) = channel.get(&name).await?
     {
-        size += fetched.message.body.len().min(truncate);
+        size += fetched.message.properties.len() + fetched.message.body.len().min(truncate);
         rows.push(row(&fetched, as_text, truncate));
     }
     if disposition == Disposition::Requeue || rows.is_empty() {

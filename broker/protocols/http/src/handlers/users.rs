@@ -118,7 +118,9 @@ pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result
     };
     // Everything is checked before anything is changed.
     let wanted = body.object("limits");
-    limits::amend_user(&wanted, &mut UserLimits::default())?;
+    let mut checked = UserLimits::default();
+    limits::amend_user(&wanted, &mut checked)?;
+    api.cluster.catalog().check_quota(checked.quota)?;
     let mut permitted = Vec::new();
     for (vhost, may) in body.object("permissions") {
         let Value::Object(may) = may else { return Err(ApiError::bad_request("permissions must be objects")) };

@@ -70,7 +70,10 @@ async fn reads_need_a_tag_and_changes_need_an_administrator() {
     served.ask("boss", lift).await.unwrap();
     let unknown = |client: Client| client.put::<()>("/api/user-limits/boss", &json!({"max-queues": 5}));
     let error = served.ask("boss", unknown).await.unwrap_err();
-    assert_eq!(error.to_string(), "unknown limit 'max-queues', expected max-connections or max-channels");
+    assert_eq!(
+        error.to_string(),
+        "unknown limit 'max-queues', expected one of max-connections, max-channels, max-publish-rate, max-publish-byte-rate"
+    );
     let vhosts = json!([{"name": "/", "limits": {}}, {"name": "new/one", "limits": {"max-queues": 5}}]);
     let response = served.get("boss", "/api/vhosts").await.unwrap();
     assert_eq!(json!([only(&response[0], &vhosts[0]), only(&response[1], &vhosts[1])]), vhosts);

@@ -65,11 +65,13 @@ impl Requests {
         self.starting.is_none() && !self.is_exclusive && self.replies.len() < MAX_IN_FLIGHT
     }
 
-    /// Waits until a produce request has started or responses are ready, and returns the responses. Cancel safe.
-    async fn progress(&mut self) -> Result<Vec<Bytes>, Fault> {
+    /// Waits until a produce request has started or responses are ready, and returns the responses. No request starts
+    /// while the connection `is_paused`. Cancel safe.
+    async fn progress(&mut self, is_paused: bool) -> Result<Vec<Bytes>, Fault> {
         std::future::poll_fn(|cx| {
             let (mut pieces, mut has_progressed) = (Vec::new(), false);
-            if let Some(Poll::Ready(reply)) = self.starting.as_mut().map(|starting| starting.as_mut().poll(cx)) {
+            let starting = self.starting.as_mut().filter(|_| !is_paused);
+            if let Some(Poll::Ready(reply)) = starting.map(|starting| starting.as_mut().poll(cx)) {
                 (self.starting, has_progressed) = (None, true);
                 self.replies.push_back(reply);
             }
@@ -97,6 +99,7 @@ struct Open {
 impl Open {
     async fn run(&mut self) -> Result<std::convert::Infallible, Fault> {
         let limit = self.session.server.config.max_request_size.as_usize();
+        self.connection.expect_retries();
         loop {
             self.connection.end_turn(self.output.size());
             if self.requests.has_room()
@@ -106,12 +109,13 @@ impl Open {
                 self.start(frame)?;
             }
             // Reading ahead by one request bounds the input, and detects a client that leaves during a long request.
-            let reads = !self.input.has_frame(limit) && !self.connection.is_paused();
+            let is_paused = self.connection.is_paused();
+            let reads = !self.input.has_frame(limit) && !is_paused;
             // The input comes last, so that its end is seen only after the request before it has started.
             tokio::select! {
                 biased;
                 event = self.connection.next_event() => self.on_event(event)?,
-                responses = self.requests.progress() => self.output.push(responses?),
+                responses = self.requests.progress(is_paused) => self.output.push(responses?),
                 written = self.output.write(), if !self.output.is_flushed() => self.connection.on_written(written?),
                 read = self.input.read(), if reads => self.connection.on_read(read?),
             }
@@ -155,7 +159,7 @@ impl Open {
         let is_listening = !matches!(fault, Fault::Disconnected | Fault::Io(_));
         let finish = async {
             while requests.starting.is_some() || (is_listening && !requests.replies.is_empty()) {
-                output.push(requests.progress().await?);
+                output.push(requests.progress(false).await?);
             }
             Ok::<_, Fault>(output.flush().await?)
         };

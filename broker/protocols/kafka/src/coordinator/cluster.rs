@@ -7,7 +7,7 @@ use bytes::Bytes;
 use warren_broker::incidents::IncidentKind;
 use warren_clients::Clients;
 use warren_clients::streams::{
-    Expected, Offset, ProducerInfo, QueueId, StoredPosition, Stream, StreamError, Streams, TransactionId,
+    Author, Expected, Offset, ProducerInfo, QueueId, Role, StoredPosition, Stream, StreamError, Streams, TransactionId,
 };
 use warren_coordinator::ports::{Cluster, Failure, OpenTransaction, Pending, Position, Term};
 use warren_coordinator::transaction::Producer;
@@ -32,8 +32,8 @@ fn failure(error: StreamError) -> Failure {
     }
 }
 
-fn position(StoredPosition { offset, metadata, time }: StoredPosition) -> Position {
-    Position { offset: offset.0, metadata, time }
+fn position(StoredPosition { offset, metadata, time, .. }: StoredPosition) -> Position {
+    Position { offset: offset.0, metadata, time, user: 0 }
 }
 
 fn transaction(producer: Producer, number: u64) -> TransactionId {
@@ -92,7 +92,7 @@ impl Cluster for Node {
     }
 
     fn position(&self, stream: QueueId, name: Bytes) -> Pending<Option<Position>> {
-        self.request(stream, |stream| async move { Ok(stream.position(name).await?.map(position)) })
+        self.request(stream, |stream| async move { Ok(stream.group_position(name).await?.map(position)) })
     }
 
     fn positions(&self, stream: QueueId, prefix: Bytes) -> Pending<Vec<(Bytes, Position)>> {
@@ -101,10 +101,23 @@ impl Cluster for Node {
         })
     }
 
+    fn totals(&self, stream: QueueId) -> Pending<Option<(u64, u64)>> {
+        self.request(stream, |stream| async move {
+            match stream.position_totals() {
+                Some(totals) => totals.await.map(Some),
+                None => Ok(None),
+            }
+        })
+    }
+
     fn swap(&self, stream: QueueId, name: Bytes, expected: Option<u64>, new: Option<Position>) -> Pending<bool> {
         let expected = expected.map_or(Expected::Absent, |offset| Expected::Offset(Offset(offset)));
+        let author = Author { user: new.as_ref().map_or(0, |new| new.user), role: Role::Group };
         self.request(stream, move |stream| async move {
-            match stream.update_position(name, expected, new.map(|new| (Offset(new.offset), new.metadata))).await {
+            match stream
+                .update_position((name, author), expected, new.map(|new| (Offset(new.offset), new.metadata)))
+                .await
+            {
                 Err(StreamError::Conflict) => Ok(false),
                 other => other.map(|()| true),
             }

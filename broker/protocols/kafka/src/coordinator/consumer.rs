@@ -40,8 +40,9 @@ pub(super) fn by_topic(partitions: &Partitions) -> BTreeMap<u64, Vec<i32>> {
 async fn resolve(session: &Session, subscription: &Subscription) -> Result<Topics, Failure> {
     let pattern =
         Some(&subscription.regex).filter(|regex| !regex.is_empty()).map(|regex| compile(regex)).transpose()?;
+    let names = crate::distinct::distinct(subscription.names.iter().collect());
     let resolve = |ops: Operations<'_>| -> Result<Topics, Failure> {
-        let mut topics: Vec<_> = subscription.names.iter().filter_map(|name| ops.topic(name)).collect();
+        let mut topics: Vec<_> = names.iter().filter_map(|name| ops.topic(name)).collect();
         topics.iter().try_for_each(|topic| ops.check_topic(topic, Verb::Read))?;
         if let Some(pattern) = &pattern {
             let names = ops.catalog.topic_names(&ops.access.vhost).into_iter().filter(|name| pattern.is_match(name));

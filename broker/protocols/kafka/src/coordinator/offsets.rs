@@ -1,6 +1,7 @@
 //! Commits, reads and deletes the offsets of groups.
 
 use warren_catalog::Verb;
+use warren_clients::streams::{Author, Role};
 use warren_coordinator::GroupHandle;
 use warren_coordinator::group::Caller;
 use warren_coordinator::limits::MAX_OFFSET_METADATA_BYTES;
@@ -14,6 +15,9 @@ use super::code_of;
 use crate::audit::Audit;
 use crate::distinct::{distinct_by, distinct_partitions};
 use crate::session::{Call, Session};
+
+/// An OffsetFetch response gets no further groups when it has this size.
+const MAX_FETCH_BYTES: usize = 16 << 20;
 
 /// A partition's index with its stream.
 type Resolved = (i32, Result<QueueId, ErrorCode>);
@@ -67,20 +71,26 @@ impl<T> Selection<T> {
     }
 }
 
-pub(super) fn position(offset: i64, metadata: Option<String>) -> Result<Position, ErrorCode> {
+pub(super) fn position(session: &Session, offset: i64, metadata: Option<String>) -> Result<Position, ErrorCode> {
     let (offset, metadata) =
         (u64::try_from(offset).map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?, metadata.unwrap_or_default());
     if metadata.len() > MAX_OFFSET_METADATA_BYTES {
         return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
     }
-    Ok(Position { offset, metadata: metadata.into(), time: 0 })
+    Ok(Position {
+        offset,
+        metadata: metadata.into(),
+        time: 0,
+        user: Author::named(&session.access.user, Role::Group).user,
+    })
 }
 
 pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::Request) -> offset_commit::Response {
     let mut selection = Selection::new();
     for offset_commit::Topic { name, partitions } in request.topics {
-        let value =
-            |it: offset_commit::Partition| (it.partition_index, position(it.committed_offset, it.committed_metadata));
+        let value = |it: offset_commit::Partition| {
+            (it.partition_index, position(&session, it.committed_offset, it.committed_metadata))
+        };
         selection.add(&session, Verb::Read, name, partitions.into_iter().map(value).collect()).await;
     }
     let (member_id, instance_id) = (request.member_id, request.group_instance_id);
@@ -93,9 +103,15 @@ pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::R
 pub(crate) async fn fetch(call: Call, request: offset_fetch::Request) -> offset_fetch::Response {
     let offset_fetch::Request { group_id, topics, groups, require_stable } = request;
     if call.version >= 8 {
-        let mut response = offset_fetch::Response::default();
+        let (mut response, mut size) = (offset_fetch::Response::default(), 0);
         for group in distinct_by(groups, |group| group.group_id.clone()) {
-            let found = fetch_group(&call.session, &group, require_stable).await;
+            // Clients ask again for the groups that have this error.
+            let found = match size < MAX_FETCH_BYTES {
+                true => fetch_group(&call.session, &group, require_stable).await,
+                false => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            };
+            let partitions = found.iter().flatten().flat_map(|topic| &topic.partitions);
+            size += partitions.map(|it| size_of_val(it) + it.metadata.as_ref().map_or(0, String::len)).sum::<usize>();
             let (group_id, error_code) = (group.group_id, code_of(&found));
             response.groups.push(offset_fetch::GroupResult { group_id, error_code, topics: found.unwrap_or_default() });
         }

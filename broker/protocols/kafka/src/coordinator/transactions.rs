@@ -86,7 +86,7 @@ pub(crate) async fn commit_offsets(call: Call, request: txn_offset_commit::Reque
     let (session, mut selection) = (&call.session, Selection::new());
     for txn_offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: txn_offset_commit::Partition| {
-            (it.partition_index, position(it.committed_offset, it.committed_metadata))
+            (it.partition_index, position(session, it.committed_offset, it.committed_metadata))
         };
         selection.add(session, Verb::Read, name, partitions.into_iter().map(value).collect()).await;
     }

@@ -42,6 +42,8 @@ pub(super) struct State {
     /// retained message that could be older.
     pub(super) is_paused: bool,
     pub(super) is_closing: bool,
+    /// Whether the session was resumed without a subscription that is no longer permitted.
+    pub(super) has_revoked: bool,
     /// Whether the channel has delivered in this turn.
     pub(super) has_deliveries: bool,
     /// Whether the position must be read after a conflict.
@@ -66,6 +68,7 @@ impl State {
             steps: VecDeque::new(),
             is_paused: false,
             is_closing: false,
+            has_revoked: false,
             has_deliveries: false,
             must_read: false,
             fault: None,
@@ -99,8 +102,8 @@ impl State {
     #[inline]
     fn select(&self, publication: &Publication<'_>, is_redelivered: bool) -> Option<Selection> {
         self.subscriptions.select(publication, Path::Queue).or_else(|| {
-            // A delivery that has begun must be completed although its subscription has ended.
-            let is_orphan = is_redelivered && !self.subscriptions.matches(publication.topic);
+            // A delivery that has begun must be completed although its subscription has ended, unless that was revoked.
+            let is_orphan = is_redelivered && !self.has_revoked && !self.subscriptions.matches(publication.topic);
             is_orphan.then(|| Selection { qos: qos(publication.qos), ..Selection::default() })
         })
     }

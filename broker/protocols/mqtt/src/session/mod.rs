@@ -18,6 +18,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use warren_broker::mqtt::Subscriber;
+use warren_broker::operations::Operations;
 use warren_buffer::WriteBuffer;
 use warren_clients::ChannelError;
 use warren_clients::channel::Channel;
@@ -62,6 +63,8 @@ pub(crate) struct Session {
     /// Whether `CONNECT` asked for that, so that `DISCONNECT` may change the expiry.
     may_change_expiry: bool,
     has_queue: bool,
+    /// The state of the permissions when the subscriptions were last checked.
+    authorized_at: u64,
     /// Opened for the first publish or consumer.
     channel: Option<Box<Channel>>,
     on_failure: OnFailure,
@@ -99,7 +102,8 @@ impl Session {
         if let Some(subscriptions) = &subscriptions {
             state.steps.extend([Step::ConsumeSession, Step::LoadProgress]);
             state.is_paused = true;
-            for (filter, options) in subscriptions {
+            state.has_revoked = subscriptions.has_revoked;
+            for (filter, options) in &subscriptions.permitted {
                 if state.subscriptions.insert(filter, *options).is_none() && is_shared(filter) {
                     state.steps.push_back(Step::Join(filter.clone()));
                 }
@@ -113,6 +117,7 @@ impl Session {
             is_persistent,
             may_change_expiry: properties.session_expiry().is_some_and(|seconds| seconds > 0),
             has_queue: subscriptions.is_some(),
+            authorized_at: 0,
             channel: None,
             on_failure: OnFailure::Close,
             subscriber: None,
@@ -139,12 +144,27 @@ impl Session {
                 break;
             }
             let input = self.next_input().await;
+            if let Err(fault) = self.check_subscriptions() {
+                self.fail(fault);
+            }
             if let Err(fault) = self.on_input(input) {
                 self.fail(fault);
             }
         }
         // Boxed so that the task of an open connection does not reserve memory for closing it.
         Box::pin(self.finish()).await;
+    }
+
+    /// Fails if the user may no longer make one of the subscriptions. The next `CONNECT` removes it from the session.
+    fn check_subscriptions(&mut self) -> Result<(), Fault> {
+        let (ctx, subscriptions) = (&mut self.connection.context, &self.state.subscriptions);
+        if subscriptions.len() == 0 || self.closing.is_some() {
+            return Ok(());
+        }
+        ctx.refresh();
+        let exchange = &self.server.config.exchange;
+        let check = |it: Operations<'_>| subscriptions.check_each(|filter| it.check_subscription(exchange, filter));
+        ctx.revocation(&mut self.authorized_at, check).map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
     async fn next_input(&mut self) -> Input {

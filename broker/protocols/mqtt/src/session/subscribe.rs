@@ -126,7 +126,7 @@ impl Request {
     pub(super) async fn run(self, bindings: Bindings) -> Result<Vec<Step>, Fault> {
         let mut results = Vec::with_capacity(self.wanted.len());
         for Wanted { filter, options, .. } in &self.wanted {
-            results.push(bindings.authorize(filter, options.path).await.map_err(Fault::from));
+            results.push(bindings.authorize_new(filter, options.path).await.map_err(Fault::from));
         }
         let is_stored =
             |(wanted, result): &(&Wanted, &mut Result<(), Fault>)| result.is_ok() && wanted.options.path == Path::Queue;

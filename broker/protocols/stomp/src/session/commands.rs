@@ -86,6 +86,9 @@ impl Session {
             Destination::Exchange(exchange, key) => bound(exchange, key)?,
         };
         self.state.subscriptions.add(&tag, id, mode)?.owns_queue = bind.is_some();
+        if declare.is_some() {
+            self.state.steps.push_back(Step::CheckNewConsumer(queue.clone(), bind.clone().map(Box::new)));
+        }
         let consume = Consume { queue, tag, no_ack: mode == AckMode::Auto, arguments, ..Consume::default() };
         self.state.steps.extend(declare.map(Box::new).map(Step::Declare));
         self.state.steps.extend(bind.map(Box::new).map(Step::Bind));

@@ -4,7 +4,7 @@ use rustc_hash::FxHashMap;
 use warren_amqp::ShortStr;
 use warren_broker::operations::OperationError;
 use warren_clients::ChannelError;
-use warren_clients::channel::{Consume, Declare, Publish};
+use warren_clients::channel::{Consume, Declare, Publish, unique_name};
 use warren_convert::stomp::{HeaderError, ToProperties};
 use warren_stomp::{Destination, Frame, TEMP_QUEUE};
 
@@ -93,7 +93,8 @@ impl Session {
         let parsed = Destination::parse(destination)?;
         let (exchange, routing_key, checked_in) = match &parsed {
             Destination::Queue(name) => {
-                self.state.steps.push_back(Step::Declare(Box::new(headers::shared_queue(frame, name)?)));
+                let declare = Step::Declare(Box::new(headers::shared_queue(frame, name)?));
+                self.state.steps.extend([Step::CheckNewTarget(name.clone()), declare]);
                 ("", name, Some(*turn))
             }
             Destination::ExistingQueue(name) => ("", name, None),
@@ -115,6 +116,7 @@ impl Session {
         let declare = Declare { exclusive: true, auto_delete: true, ..Declare::default() };
         let consume = Consume { tag, no_ack: true, ..Consume::default() };
         let steps = [Step::Declare(Box::new(declare)), Step::Consume(Box::new(consume), 0), Step::Translate];
+        self.state.steps.push_back(Step::CheckNewConsumer(unique_name("amq.gen"), None));
         self.state.steps.extend(steps);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The operations that frames are translated into.
 
 use warren_amqp::ShortStr;
-use warren_catalog::Bind;
+use warren_catalog::{Bind, Verb};
 use warren_clients::ChannelError;
 use warren_clients::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
 
@@ -18,6 +18,10 @@ pub(super) enum Step {
     /// Publishes the current frame's message.
     Publish(Publish),
     Settle(MessageId, Disposition),
+    /// Checks that the user may declare this queue, bind it and consume from it, before any of that is done.
+    CheckNewConsumer(String, Option<Box<Bind>>),
+    /// Checks that the user may declare this queue and publish to it.
+    CheckNewTarget(String),
     Declare(Box<Declare>),
     Bind(Box<Bind>),
     /// Starts a consumer with this prefetch limit. Without a queue, it consumes from the last declared one.
@@ -74,6 +78,14 @@ impl Session {
                     main.settle(ctx, sink, tag, false, disposition)?;
                 }
             }
+            Step::CheckNewConsumer(queue, bind) => {
+                let source = bind.as_ref().map(|bind| (&*bind.exchange, &*bind.routing_key));
+                ctx.operate(|it| it.check_new_consumer(&queue, source))?;
+            }
+            Step::CheckNewTarget(queue) => ctx.operate(|it| {
+                it.access.check(it.catalog, Verb::Configure, &it.access.queue(&queue))?;
+                it.access.check_publish(it.catalog, "").map(drop)
+            })?,
             Step::Declare(declare) => main.declare_queue(ctx, *declare)?,
             Step::Bind(bind) => main.change_topology(ctx, sink, |operations| operations.bind(*bind))?,
             Step::Consume(mut consume, prefetch) => {

@@ -1,9 +1,8 @@
 //! Stored offsets, publishers' sequence numbers, and statistics. All of them are answered by the stream's leader.
 
-use bytes::Bytes;
 use tracing::warn;
 use warren_catalog::Verb;
-use warren_clients::streams::{Fetch, Stream, StreamError};
+use warren_clients::streams::{Author, Fetch, Stream, StreamError};
 use warren_replication::types::Offset;
 use warren_stream::{Code, OffsetSpec, Output};
 
@@ -49,24 +48,30 @@ impl Session {
     /// The protocol has no response for this, so failures are only logged.
     pub(super) fn store_offset(&mut self, reference: String, name: String, offset: u64) {
         let subscribed = self.work.subscriptions.values().find(|subscription| subscription.stream_name() == name);
-        if let Some(stream) = subscribed.map(|subscription| subscription.stream().clone()) {
-            return self.store_in(&stream, reference, offset);
+        let subscribed = subscribed.map(|subscription| subscription.stream().clone());
+        if let Some((stream, author)) = subscribed.zip(self.streams.known_author(Verb::Read, &reference)) {
+            return self.store_in(&stream, (reference, author), offset);
         }
         let streams = self.streams.clone();
-        self.wait(async move { streams.open(&name, Verb::Read).await }, move |session, opened| match opened {
-            Ok(stream) => session.store_in(&stream, reference, offset),
+        let open = async move {
+            let (stream, author) =
+                (streams.open(&name, Verb::Read).await?, streams.author(Verb::Read, &reference).await);
+            Ok::<_, StreamError>((stream, (reference, author)))
+        };
+        self.wait(open, move |session, opened| match opened {
+            Ok((stream, by)) => session.store_in(&stream, by, offset),
             Err(error) => warn!(%error, "cannot store an offset"),
         });
     }
 
-    fn store_in(&mut self, stream: &Stream, reference: String, offset: u64) {
+    fn store_in(&mut self, stream: &Stream, (reference, author): (String, Author), offset: u64) {
         if !(1..=MAX_REFERENCE).contains(&reference.len()) {
             return warn!(
                 stream = stream.name(),
                 "cannot store an offset: expected a name of 1 to {MAX_REFERENCE} bytes"
             );
         }
-        let stored = stream.store_position(reference.into(), Offset(offset.saturating_add(1)), Bytes::new());
+        let stored = stream.store_position((reference.into(), author), Offset(offset.saturating_add(1)));
         self.work.stores.push_back(Box::pin(async {
             if let Err(error) = stored.await {
                 warn!(%error, "cannot store an offset");

@@ -76,7 +76,8 @@ impl Import {
             let before = catalog.user(&name).map(|user| user.limits).unwrap_or_default();
             let mut limits = before;
             limits::amend_user(&wanted, &mut limits)?;
-            Ok((limits != before).then(|| Command::LimitUser { name: name.clone(), limits }))
+            catalog.check_quota(limits.quota)?;
+            Ok((limits != before).then(|| limits.command(name.clone())))
         })
     }
 

@@ -330,7 +330,8 @@ impl Import {
             let before = catalog.vhost(&vhost).map(|vhost| vhost.limits).unwrap_or_default();
             let mut limits = before;
             limits::amend_vhost(&wanted, &mut limits)?;
-            Ok((limits != before).then(|| Command::LimitVhost { name: vhost.clone(), limits }))
+            catalog.check_quota(limits.quota)?;
+            Ok((limits != before).then(|| limits.command(vhost.clone())))
         })
     }
 

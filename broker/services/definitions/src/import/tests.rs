@@ -47,7 +47,7 @@ async fn an_import_keeps_what_has_changed_since_it_was_prepared() {
 
         set_policy(&cluster, "set").await;
         assert!(policies::remove(&cluster, "", "/", "deleted", false).await.unwrap());
-        let limits = VhostLimits { max_connections: Some(7), max_queues: None };
+        let limits = VhostLimits { max_connections: Some(7), ..VhostLimits::default() };
         cluster.agree(&Command::LimitVhost { name: "/".into(), limits });
         cluster.agree(&Metadata { protected: true, ..Metadata::default() }.keep("/"));
         cluster.agree(&user("changed"));

@@ -63,9 +63,8 @@ mod tests {
 
     #[test]
     fn only_the_groups_with_the_most_lag_get_series() {
-        let position = |offset: u64| {
-            (offset.to_string().into(), StoredPosition { offset: Offset(offset), metadata: "".into(), time: 0 })
-        };
+        let position =
+            |offset: u64| (offset.to_string().into(), StoredPosition { offset: Offset(offset), ..Default::default() });
         let positions = (0..1_500).rev().map(position).collect();
         let streams = [StreamPositions { stream: QueueId(1), start: 10, end: 1_400, positions }];
         let (count, chosen) = most_lagging(&streams);

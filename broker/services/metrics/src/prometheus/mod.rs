@@ -8,8 +8,10 @@ mod discards;
 mod groups;
 mod incidents;
 mod mqtt;
+mod quotas;
 mod rabbitmq;
 mod scrub;
+mod tables;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
@@ -66,6 +68,7 @@ impl Metrics {
             queues(own, self, &statuses, &led);
             discards::register(own, self, &led);
             groups::register(own, self, &led);
+            tables::register(own, self, &led);
             consumer_groups::register(own, self, &led).await;
             if let Some(state) = &self.mqtt {
                 mqtt::register(own, &state.statistics(), self.cluster.routing().subscribers().statistics());
@@ -129,6 +132,8 @@ fn node(registry: &mut Registry, service: &Metrics) {
         commits,
         resources,
         spilled,
+        quotas,
+        longest_turn,
         policy_file,
         certificates,
         scrub,
@@ -147,6 +152,11 @@ fn node(registry: &mut Registry, service: &Metrics) {
         Unit::Seconds,
         lease,
     );
+    let turn = Gauge::<f64, AtomicU64>::default();
+    turn.set(longest_turn.as_secs_f64());
+    let help = "Longest turn of a shard in the last one to two minutes; the shard's other queues waited that long";
+    registry.register_with_unit("shard_longest_turn", help, Unit::Seconds, turn);
+    quotas::register(registry, &quotas);
     registry.register_collector(Box::new(Commits(commits)));
     for (name, help, bytes) in [
         ("memory_used_bytes", "Resident memory, as measured for the memory alarm", resources.memory_used),

@@ -8,6 +8,7 @@ use warren_message::{Annotations, Envelope, Format, Message, Origin, Producer, R
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{ConsumerSpec, Expected, Flow, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::message::SettleReason;
+use warren_replication::positions::{Author, Role};
 use warren_replication::types::{Confirm, Offset, Session};
 use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
 
@@ -255,6 +256,70 @@ fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
         assert_eq!(client.ask(store(&"n".repeat(513), Expected::Any, Some(1))), NamedAnswer::LimitReached);
         assert_eq!(client.publish(Envelope::default()), Ok(Some(0)));
     }
+}
+
+impl Client {
+    fn with_authors(max_bytes: Option<u64>) -> Self {
+        let mut client = Self::new(Kind::Stream { max_age: None });
+        client.rules = Arc::new(Rules { format_4: true, max_bytes, ..Rules::clone(&client.rules) });
+        client.fail_over();
+        client
+    }
+
+    /// Sends requests in one turn, and counts the positions that are stored.
+    fn store_all(&mut self, requests: impl Iterator<Item = NamedRequest>) -> usize {
+        let (connection, channel) = CHANNEL;
+        let local = |(request, named)| Local::Named { connection, channel, request, named: Box::new(named) };
+        let events = [self.node.say((100..).zip(requests).map(local)), self.node.sync()].concat();
+        events.iter().filter(|event| matches!(event, ToChannel::Named { answer: NamedAnswer::Stored, .. })).count()
+    }
+}
+
+fn store_as(name: &str, (user, role): (&str, Role), expected: Expected, offset: Option<u64>) -> NamedRequest {
+    let position = offset.map(|offset| (Offset(offset), Bytes::new()));
+    NamedRequest::StorePositionAs {
+        name: name.to_owned().into(),
+        expected,
+        position,
+        author: Author::named(user, role),
+    }
+}
+
+#[test]
+fn a_reader_can_neither_change_nor_preset_the_position_of_a_group() {
+    let (reader, group, operator) = (("eve", Role::Reader), ("bob", Role::Group), ("root", Role::Permitted));
+    let mut client = Client::with_authors(None);
+    assert_eq!(client.ask(store_as("g", reader, Expected::Any, Some(999))), NamedAnswer::Stored);
+    assert_eq!(client.ask(NamedRequest::GroupPosition("g".into())), NamedAnswer::Positions(Vec::new()));
+    assert_eq!(client.ask(store_as("g", group, Expected::Absent, Some(1))), NamedAnswer::Stored);
+    assert_eq!(client.ask(store_as("g", operator, Expected::Any, Some(2))), NamedAnswer::Stored);
+    client.fail_over();
+    for offset in [Some(999), None] {
+        assert_eq!(client.ask(store_as("g", reader, Expected::Any, offset)), NamedAnswer::Protected);
+    }
+    assert_eq!(client.ask(store_as("g", group, Expected::Offset(Offset(2)), None)), NamedAnswer::Stored);
+}
+
+#[test]
+fn a_user_takes_only_half_of_the_names() {
+    let mut client = Client::with_authors(None);
+    let name = |nth: u32| store_as(&nth.to_string(), ("eve", Role::Reader), Expected::Any, Some(0));
+    let stored: usize = (0..70).map(|turn| client.store_all((turn * 1_000..(turn + 1) * 1_000).map(name))).sum();
+    assert_eq!(stored, 65_536);
+    assert_eq!(client.ask(store_as("other", ("bob", Role::Reader), Expected::Any, Some(0))), NamedAnswer::Stored);
+    assert_eq!(client.ask(name(0)), NamedAnswer::Stored);
+}
+
+#[test]
+fn positions_do_not_count_against_the_size_of_a_stream() {
+    let mut client = Client::with_authors(Some(10_000));
+    client.publish(Envelope::default()).unwrap();
+    let before = client.node.status().bytes;
+    for offset in 0..200 {
+        client.ask(store_as(&"n".repeat(250), ("eve", Role::Reader), Expected::Any, Some(offset)));
+        client.ask(NamedRequest::Bounds);
+    }
+    assert_eq!(client.node.status().bytes, before);
 }
 
 /// This is how the mover repeats a dead letter after a failover of its source.

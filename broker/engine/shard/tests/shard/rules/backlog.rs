@@ -114,6 +114,21 @@ fn messages_that_come_due_in_random_order_are_read_in_batches() {
 }
 
 #[test]
+fn messages_that_come_due_one_by_one_are_moved_in_batches() {
+    let rules = Rules { kind: Kind::Delayed, ..Rules::default() };
+    let mut node = backlog(rules, 2_000, |random| delayed(random.random_range(4_000..5_000)));
+    let batches: Vec<usize> = (0..5_100)
+        .map(|_| {
+            node.pass(1);
+            std::mem::take(&mut node.moved).len()
+        })
+        .filter(|messages| *messages > 0)
+        .collect();
+    assert_eq!(batches.iter().sum::<usize>(), 2_000);
+    assert!(batches.len() <= 120, "{} batches", batches.len());
+}
+
+#[test]
 fn messages_that_a_stuck_consumer_returns_are_read_in_batches() {
     let mut node = backlog(Rules::default(), MESSAGES, |_| plain());
     let key = node.key();

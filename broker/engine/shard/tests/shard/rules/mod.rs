@@ -188,22 +188,27 @@ impl Node {
         let mut synced = 0;
         while synced < self.ticket || !self.reads.is_empty() {
             synced = self.ticket;
-            let mut inputs = vec![Input::Persisted(synced)];
-            for ReadRequest { request, first, max_bytes, .. } in self.reads.split_off(0) {
-                let mut bytes = 0;
-                let entries = self.log[first.0 as usize - 1..].iter().take_while(|entry| {
-                    let fits = bytes == 0 || bytes + entry.len() <= max_bytes;
-                    bytes += entry.len();
-                    fits
-                });
-                let entries: Vec<Bytes> = entries.map(|entry| Bytes::copy_from_slice(entry)).collect();
-                self.read_bytes += entries.iter().map(Bytes::len).sum::<usize>();
-                self.buffers.retain(|buffer| !buffer.is_unique());
-                self.buffers.extend(entries.iter().cloned());
-                inputs.push(Input::Read { request, entries });
-            }
-            self.turn(inputs);
+            self.answer();
         }
+    }
+
+    /// Completes the writes and reads so far, in one turn.
+    fn answer(&mut self) {
+        let mut inputs = vec![Input::Persisted(self.ticket)];
+        for ReadRequest { request, first, max_bytes, .. } in self.reads.split_off(0) {
+            let mut bytes = 0;
+            let entries = self.log[first.0 as usize - 1..].iter().take_while(|entry| {
+                let fits = bytes == 0 || bytes + entry.len() <= max_bytes;
+                bytes += entry.len();
+                fits
+            });
+            let entries: Vec<Bytes> = entries.map(|entry| Bytes::copy_from_slice(entry)).collect();
+            self.read_bytes += entries.iter().map(Bytes::len).sum::<usize>();
+            self.buffers.retain(|buffer| !buffer.is_unique());
+            self.buffers.extend(entries.iter().cloned());
+            inputs.push(Input::Read { request, entries });
+        }
+        self.turn(inputs);
     }
 
     /// Attaches a consumer without a prefetch limit.

@@ -121,6 +121,26 @@ fn an_expensive_selector_takes_many_turns_and_does_not_starve_a_cheap_one() {
 }
 
 #[test]
+fn a_selector_that_lags_delays_the_length_limit_only_briefly() {
+    let mut node = Node::new(Rules { max_length: Some(10), ..Rules::default() });
+    node.select(&format!("'{}' LIKE '%{}b'", "a".repeat(300), "a".repeat(100)), |_| {});
+    let publish = |node: &mut Node| {
+        let messages = (node.published + 1..).zip((0..500).map(|n| numbered(n, Envelope::default()))).collect();
+        node.published += 500;
+        node.turn([Input::Local(QUEUE, Local::Publish { session: Session::new(ME, 1, 1, 0), messages })]);
+    };
+    // Each round leaves the selector a few turns, which cover only some of the new messages.
+    let mut lengths = Vec::new();
+    for _ in 0..15 {
+        publish(&mut node);
+        (0..3).for_each(|_| node.answer());
+        node.now = node.now.plus_micros(100_000);
+        lengths.push(node.live());
+    }
+    assert_eq!(lengths[9..12], [5_000, 10, 510]);
+}
+
+#[test]
 fn matching_consumers_take_turns_with_the_others() {
     let mut node = Node::new(Rules::default());
     let ((even, _), all) = (node.select("n % 2 = 0", |_| {}), node.consume());

@@ -13,7 +13,7 @@ fn limit_vhost(node: &Node, max_connections: Option<u64>) {
 }
 
 fn limit_user(node: &Node, max_connections: Option<u64>, max_channels: Option<u64>) {
-    let limits = UserLimits { max_connections, max_channels };
+    let limits = UserLimits { max_connections, max_channels, ..UserLimits::default() };
     node.broker.agree(Command::LimitUser { name: "guest".into(), limits });
 }
 

@@ -1,0 +1,63 @@
+//! Measures and gossips what this node's clients use of the limits that apply to the whole cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use warren_catalog::Tenant;
+use warren_clients::quota::UPDATE_INTERVAL;
+use warren_membership::Usage;
+
+use super::handle::Node;
+
+/// The stored bytes are measured less often if the cluster has more queues than this.
+const QUEUES_PER_UPDATE: usize = 20_000;
+
+/// Runs until the task is dropped.
+pub(super) async fn report(node: Arc<Node>) {
+    let (measured, stored) = watch::channel(BTreeMap::new());
+    tokio::join!(measure_stored(&node, measured), gossip(&node, stored));
+}
+
+async fn gossip(node: &Node, stored: watch::Receiver<BTreeMap<Tenant, u64>>) {
+    let mut ticks = interval(UPDATE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reported = Usage::default();
+    loop {
+        ticks.tick().await;
+        let quotas = node.membership.state().quotas();
+        let elsewhere = if quotas.is_empty() { Usage::default() } else { node.membership.usage_elsewhere() };
+        let quotas = node.registry.quotas().update(&quotas, &stored.borrow(), &elsewhere.quotas);
+        let usage = Usage { quotas, ..node.registry.usage(node) };
+        if usage != reported {
+            node.membership.set_usage(usage.clone());
+            reported = usage;
+        }
+    }
+}
+
+/// Sums the bytes in the queues that this node leads, for each virtual host that limits them.
+async fn measure_stored(node: &Node, measured: watch::Sender<BTreeMap<Tenant, u64>>) {
+    loop {
+        let (queues, total) = {
+            let catalog = node.membership.state();
+            let limited = catalog.vhosts().filter(|(_, vhost)| vhost.limits.quota.max_stored_bytes.is_some());
+            let limited: Vec<&str> = limited.map(|(name, _)| name).collect();
+            // Hidden queues and partitions count too, and only the list of all queues has them.
+            let all = catalog.queues().take(if limited.is_empty() { 0 } else { usize::MAX });
+            let total = all.len();
+            let queues = all.filter(|(_, queue)| limited.binary_search(&queue.vhost.as_str()).is_ok());
+            (queues.map(|(id, _)| id).collect::<Vec<_>>(), total)
+        };
+        let statuses = node.shards.statuses_of(queues).await;
+        let mut stored = BTreeMap::new();
+        for status in statuses.iter().filter(|status| status.leading && status.stored > 0) {
+            if let Some(queue) = node.membership.state().queue(status.queue) {
+                *stored.entry(Tenant::Vhost(queue.vhost.clone())).or_default() += status.stored;
+            }
+        }
+        measured.send_replace(stored);
+        sleep(UPDATE_INTERVAL * (1 + total / QUEUES_PER_UPDATE) as u32).await;
+    }
+}
