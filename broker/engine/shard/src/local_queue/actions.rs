@@ -43,7 +43,8 @@ impl LocalQueue {
                 turn.effects.messages.push((to, self.queue, QueueMessage::Mirror(message)));
             }
             Action::Read { reader, first, max_bytes } => {
-                let read = turn.reads.ask((self.queue, copy.life), Reader::Replica(reader), first, max_bytes);
+                let read =
+                    turn.reads.ask((self.queue, copy.life, &copy.replica), Reader::Replica(reader), first, max_bytes);
                 if reader == turn.cluster.me.node {
                     turn.effects.reads.extend(turn.reads.in_turn(read));
                 } else {

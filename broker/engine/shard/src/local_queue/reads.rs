@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use warren_replication::record;
+use warren_replication::replica::Replica;
 use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, Offset, QueueId};
 
@@ -40,6 +41,8 @@ pub(crate) struct Asked {
     pub(crate) life: u32,
     reader: Reader,
     first: Index,
+    /// The last entry that was committed and on disk. Later ones may be replaced before the answer arrives.
+    settled: Index,
 }
 
 /// The reads under way.
@@ -81,13 +84,14 @@ impl Reads {
     /// Registers a read of about `max_bytes` bytes from entry `first` on.
     pub(super) fn ask(
         &mut self,
-        (queue, life): (QueueId, u32),
+        (queue, life, replica): (QueueId, u32, &Replica),
         reader: Reader,
         first: Index,
         max_bytes: usize,
     ) -> ReadRequest {
         self.next += 1;
-        self.waiting.insert(self.next, Asked { queue, life, reader, first });
+        let settled = replica.commit().min(replica.durable());
+        self.waiting.insert(self.next, Asked { queue, life, reader, first, settled });
         ReadRequest { request: self.next, queue, first, max_bytes, mirror: None }
     }
 }
@@ -96,13 +100,20 @@ impl LocalQueue {
     /// Handles the answer to a read. Damaged entries are passed on to nobody but the replica
     /// (§5.4), and if this node leads the queue, it stops doing so.
     pub(crate) fn read(&mut self, request: u64, asked: Asked, mut entries: Vec<bytes::Bytes>, turn: &mut Turn<'_>) {
-        let Asked { reader, first, .. } = asked;
+        let Asked { reader, first, settled, .. } = asked;
+        let mut damaged = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries));
+        let index_of = |nth: usize| Index(first.0 + nth as u64);
+        let was_replaced =
+            |nth: &mut usize| index_of(*nth) > settled && record::verify(&entries[*nth], index_of(*nth)).is_ok();
+        if let Some(nth) = damaged.take_if(was_replaced) {
+            entries.truncate(nth);
+        }
         if let Reader::Replica(reader) = reader {
             return self.step(Event::LogRead { reader, first, entries }, turn);
         }
-        if let Some(nth) = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries)) {
+        if let Some(nth) = damaged {
             entries.truncate(nth);
-            self.step(Event::Damaged(Index(first.0 + nth as u64)), turn);
+            self.step(Event::Damaged(index_of(nth)), turn);
         }
         // The readers below stop at an entry that they cannot decode, or pass over it. With a valid checksum it was
         // written that way, so no other replica can repair it.
@@ -117,7 +128,8 @@ impl LocalQueue {
                 if let Some(Copy { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
                     if let Some(work) = cleaner.on_read(request, &entries, &mut log, turn.cluster.settings) {
-                        let request = turn.reads.ask((self.queue, *life), Reader::Cleaner, first, 0).request;
+                        let request =
+                            turn.reads.ask((self.queue, *life, log.replica), Reader::Cleaner, first, 0).request;
                         cleaner.asked(request);
                         turn.effects.jobs.push(Job { request, work });
                     }
@@ -151,7 +163,8 @@ impl LocalQueue {
         if let Some(first) =
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {
-            let read = turn.reads.ask((self.queue, copy.life), Reader::Cleaner, first, settings.read_bytes);
+            let read =
+                turn.reads.ask((self.queue, copy.life, &copy.replica), Reader::Cleaner, first, settings.read_bytes);
             cleaner.asked(read.request);
             turn.effects.reads.extend(turn.reads.in_turn(read));
         }
@@ -161,14 +174,14 @@ impl LocalQueue {
         if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
             let (queue, reads, asked) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
             stream.read_log(&copy.replica, |first, max_bytes| {
-                let read = reads.ask((queue, copy.life), Reader::Readers, first, max_bytes);
+                let read = reads.ask((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
                 let request = read.request;
                 asked.push(read);
                 request
             });
         }
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
-        let of = (self.queue, copy.life);
+        let of = (self.queue, copy.life, &*copy.replica);
         for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, &turn.cluster) else {
                 continue;
