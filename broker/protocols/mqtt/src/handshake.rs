@@ -218,10 +218,7 @@ async fn claim(
 }
 
 /// Loads a session's subscriptions, and removes those that its user may no longer make.
-async fn permitted_subscriptions(
-    bindings: &Bindings,
-    connection: &mut Connection,
-) -> Result<Option<Resumed>, Fault> {
+async fn permitted_subscriptions(bindings: &Bindings, connection: &mut Connection) -> Result<Option<Resumed>, Fault> {
     let Some(stored) = bindings.load().await? else { return Ok(None) };
     let (count, mut permitted) = (stored.len(), Vec::new());
     for (filter, options) in stored {
