@@ -50,7 +50,8 @@ impl Alarm {
             reason,
             is_notified: false,
             publishes: Publishes::None,
-            throttle: Throttle::default(), retries: false,
+            throttle: Throttle::default(),
+            retries: false,
             probe_at: None,
         }
     }

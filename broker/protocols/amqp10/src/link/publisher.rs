@@ -143,7 +143,8 @@ impl Publisher {
         }
         self.confirms.trim();
         let credit = self.inbound.credit();
-        let share = Amount::share(turn.ctx.settings(), turn.shared.publishers).within(turn.ctx.allowance(), turn.shared.publishers);
+        let share = Amount::share(turn.ctx.settings(), turn.shared.publishers)
+            .within(turn.ctx.allowance(), turn.shared.publishers);
         let unconfirmed = Amount {
             messages: channel.unconfirmed() + self.deferred.len(),
             bytes: channel.unconfirmed_bytes() + self.deferred_bytes,

@@ -34,7 +34,8 @@ impl Amount {
     #[inline]
     pub(super) fn within(self, allowance: Option<Allowance>, links: usize) -> Self {
         let lower = |share: usize, allowed: usize| share.min(allowed.div_ceil(links.max(1)));
-        allowance.map_or(self, |it| Self { messages: lower(self.messages, it.messages), bytes: lower(self.bytes, it.bytes) })
+        allowance
+            .map_or(self, |it| Self { messages: lower(self.messages, it.messages), bytes: lower(self.bytes, it.bytes) })
     }
 }
 
