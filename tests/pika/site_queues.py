@@ -288,6 +288,8 @@ def lost(a: Cluster, b: Cluster, roads: list[Deaf], rate: float) -> None:
     publisher.start()
     at_a = Consumer(a.nodes[0], taken)
     eventually("moving", moved(at_a, "lost"))
+    # The end of the drain has made the link reconnect.
+    eventually("linked", lambda: any(out["connected"] and out["scope"] == "queue" for out in status(b)["outbound"]))
     reclaim = [WARREN, "site", "reclaim", "berlin", "--node", b.nodes[0].http]
     refused = subprocess.run(reclaim, capture_output=True, text=True, check=False)
     assert refused.returncode and "is not lost" in refused.stderr, refused

@@ -93,7 +93,8 @@ fn a_full_disk_is_opened_and_drained_with_the_reserve() {
     unshared(MOUNTS, |disk| {
         assert!(mount(&["-t", "tmpfs", "-o", "size=128m", "tmpfs"], disk));
         let (data, available) = (disk.join("data"), || DiskSpace::of(&disk.join("data")).unwrap().available());
-        fill(&start(&data), 1..3, 30);
+        // Overlapping tables would be compacted, which can need more space than the disk has.
+        [1..2, 2..3].into_iter().for_each(|queue| fill(&start(&data), queue, 30));
         fill_disk(&disk.join("ballast"));
 
         let store = start(&data);
@@ -117,7 +118,9 @@ fn tables_without_live_entries_are_deleted_from_a_full_disk() {
             let keys = [queue, queue + 1].map(|queue| (u128::from(queue) << 64).to_be_bytes());
             db.compact_range_cf(log, Some(keys[0]), Some(keys[1]));
         }
+        fs::write(disk.join("commit"), [0; 64 << 10]).unwrap();
         fill_disk(&disk.join("ballast"));
+        fs::remove_file(disk.join("commit")).unwrap();
         store.commit(&[release(1, 15)]).unwrap();
         eventually("smaller tables", || table_bytes(&data) < 56 * MIB);
         drop(store);

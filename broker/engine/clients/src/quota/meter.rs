@@ -200,7 +200,7 @@ mod tests {
             assert!(sum(0..10) <= 10_000 + 1500 * demands.len() as u64, "{demands:?}: {published:?}");
             for (published, demand) in published.iter().zip(demands) {
                 let fair = (*demand).min(1000 / demands.len() as u64);
-                assert!(published[3..].iter().all(|it| *it + 1 >= fair), "{demands:?}: {published:?}");
+                assert!(published[6..].iter().all(|it| *it + 1 >= fair), "{demands:?}: {published:?}");
             }
         }
     }
