@@ -278,7 +278,7 @@ impl Shard {
             };
             for queue in candidates {
                 let Some(local) = self.queues.get_mut(queue) else { continue };
-                if local.client_mut().is_some_and(|client| client.unsay(reply)) {
+                if local.withdraw(reply, self.cluster.me) {
                     touch(local, *queue, &mut self.touched);
                     // The queue may have become partitioned later in the turn.
                     self.partitioned.entry(*queue).and_modify(|partitioned| partitioned.withdrawn(0, reply));
@@ -289,7 +289,7 @@ impl Shard {
         });
         self.unmerged.retain(|(partition, (_, _, reply))| {
             let Some(local) = self.queues.get_mut(partition) else { return true };
-            let is_withdrawn = local.client_mut().is_some_and(|client| client.unsay(reply));
+            let is_withdrawn = local.withdraw(reply, self.cluster.me);
             if is_withdrawn {
                 touch(local, *partition, &mut self.touched);
             }

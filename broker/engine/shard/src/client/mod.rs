@@ -399,7 +399,7 @@ impl QueueClient {
 
     /// Takes back a reply that must not be sent, as the lease is lost: its message is returned, or
     /// its question is asked again. False if the reply needs no lease or is not this queue's.
-    pub(crate) fn unsay(&mut self, reply: &ToChannel) -> bool {
+    pub(crate) fn unsay(&mut self, reply: &ToChannel, is_remote: bool) -> bool {
         match reply {
             ToChannel::Deliver { consumer, offset, .. } => {
                 self.refund(*consumer);
@@ -408,8 +408,13 @@ impl QueueClient {
                 }
                 // No socket will take it, so its place in the leader's window would stay occupied forever.
                 self.free_window(*consumer, 1);
-                // A return would count as a delivery, and later messages could overtake it until it commits.
-                self.release(vec![*offset]);
+                // A release keeps the message's place and count. But a remote leader may have sent later messages
+                // already, and a message that they overtake must be marked as redelivered.
+                if is_remote {
+                    self.give_back(vec![*offset], false);
+                } else {
+                    self.release(vec![*offset]);
+                }
                 true
             }
             ToChannel::Got { found: Some((offset, ..)), .. } => {

@@ -34,7 +34,7 @@ use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Figures;
-use crate::step::{AlarmKind, Deferral, Discard, Effects, Local};
+use crate::step::{AlarmKind, Deferral, Discard, Effects, Local, ToChannel};
 use crate::stream::Stream;
 pub(crate) use idle::Concern;
 use leading::Leading;
@@ -207,6 +207,12 @@ impl LocalQueue {
 
     pub(crate) fn client(&self) -> Option<&QueueClient> {
         self.client.as_deref()
+    }
+
+    /// Takes back a reply that must not be sent without a lease. See [`QueueClient::unsay`].
+    pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
+        let is_remote = self.attached.is_some_and(|(_, leader)| leader != me);
+        self.client_mut().is_some_and(|client| client.unsay(reply, is_remote))
     }
 
     pub(crate) fn client_mut(&mut self) -> Option<&mut QueueClient> {

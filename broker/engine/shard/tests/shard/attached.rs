@@ -118,6 +118,17 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
     assert_eq!(turn(&mut shard, [give_back()]), [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
 }
 
+/// The leader's next delivery may be under way, and would overtake a released message without a mark.
+#[test]
+fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
+    let (mut shard, mut effects, now) = (node(&[1]), Effects::default(), Moment(1_000_000));
+    shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0)], &mut effects);
+    shard.lease_lost(now, &mut effects);
+    assert_eq!(effects.replies, []);
+    let said = turn(&mut shard, [Input::Tick]);
+    assert!(said.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false }), "{said:?}");
+}
+
 #[test]
 fn a_return_counts_once_the_outdated_channel_is_gone() {
     let mut shard = node(&[1, 2]);
