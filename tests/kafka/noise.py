@@ -284,7 +284,7 @@ def flood(target: Target) -> tuple[int, int, float]:
 @dataclasses.dataclass
 class Case:
     pattern: Callable | None
-    # What the pattern counts.
+    # The unit of the pattern's load.
     unit: str = ""
     processes: int = 1
     prepare: Callable | None = None

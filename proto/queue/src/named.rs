@@ -55,7 +55,7 @@ pub enum NamedRequest {
         expected: Expected,
         /// The next offset to read, and metadata. `None` removes the position.
         position: Option<(Offset, Bytes)>,
-        /// Who asks.
+        /// The author of the request.
         author: Author,
     },
     /// Looks up a position, unless a mere reader has stored it. Requires storage format 4.

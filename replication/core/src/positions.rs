@@ -17,7 +17,7 @@ pub struct StoredPosition {
     pub metadata: Bytes,
     /// When the leader stored it, in milliseconds since 1970.
     pub time: u64,
-    /// Who has stored it. Any value but the default requires storage format 4.
+    /// The author. Any value but the default requires storage format 4.
     pub author: Author,
 }
 
