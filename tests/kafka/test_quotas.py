@@ -129,7 +129,7 @@ class StoredBytes(unittest.TestCase):
         publisher.connection.add_on_connection_blocked_callback(lambda *_: notices.append("blocked"))
         publisher.connection.add_on_connection_unblocked_callback(lambda *_: notices.append("unblocked"))
         # The old leader's last report stays in gossip for a moment, and the new one's may follow after a gap.
-        eventually("blocked", lambda: publisher.basic_publish("", "q", b"held") or publisher.connection.sleep(0.1) or notices)
+        eventually("blocked", lambda: publisher.basic_publish("", "q", b"held") or publisher.connection.process_data_events() or notices)
         neighbour.queue_declare("q", durable=True, exclusive=True)
         neighbour.confirm_delivery()
         neighbour.basic_publish("", "q", b"unaffected")
