@@ -307,7 +307,7 @@ impl Producers {
         })
     }
 
-    /// Forgets the idlest producers of a kind that has too many, and returns their names. A sixteenth goes at once, so
+    /// Forgets the idlest producers of a kind that has too many, and returns their names. It removes a sixteenth, so
     /// that the search is rare.
     pub(crate) fn evict(&mut self) -> Vec<Bytes> {
         let kinds = [(true, self.numbered, MAX_PRODUCERS), (false, self.named(), MAX_NAMED_PRODUCERS)];

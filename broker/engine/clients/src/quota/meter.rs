@@ -12,7 +12,7 @@ use warren_membership::{QuotaReport, QuotaUse};
 
 use super::{Allowance, Exceeded, UPDATE_INTERVAL};
 
-/// After a pause, the publishes of this much time pass at once.
+/// After a pause, the publishes of this much time pass without a wait.
 const BURST: Duration = Duration::from_millis(500);
 /// The shortest wait. It keeps publishes in batches.
 const MIN_WAIT: Duration = Duration::from_millis(10);

@@ -30,7 +30,7 @@ impl Amount {
         }
     }
 
-    /// Lowers a share to the link's part of what a quota allows, because a client may use all of its credit at once.
+    /// Lowers a share to the link's part of what a quota allows, because a client may use its credit in one burst.
     #[inline]
     pub(super) fn within(self, allowance: Option<Allowance>, links: usize) -> Self {
         let lower = |share: usize, allowed: usize| share.min(allowed.div_ceil(links.max(1)));
