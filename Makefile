@@ -390,7 +390,7 @@ delivery: build test-programs ## Check that each committed row has one effect wh
 	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time $(TIME) --cut-commits
 	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time $(TIME) --cut-commits --database mariadb
 	"$(DEBUG)/warren-delivery-drill" drill --warren "$(WARREN)" --seed $(SEED) --time 3s --database sqlite
-	tests/delivery/new-project.sh "$(WARREN)"
+	tests/delivery-drill/new-project.sh "$(WARREN)"
 
 .PHONY: drills
 drills: build ## Run all drills that this machine supports and plot them in drills.html (DRILLS=all)

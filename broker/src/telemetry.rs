@@ -119,11 +119,11 @@ impl Visit for Line {
 const MOVED: &[(&str, &str)] = &[
     ("warren::channel", "warren_amqp_server::channel"),
     ("warren::connection", "warren_amqp_server::connection"),
-    ("warren::connection", "warren_clients::connection"),
-    ("warren::connection", "warren_clients::handshake"),
+    ("warren::connection", "warren_client_layer::connection"),
+    ("warren::connection", "warren_client_layer::handshake"),
     ("warren::direct", "warren_broker::direct"),
-    ("warren::listener", "warren_clients::listener"),
-    ("warren::management", "warren_http"),
+    ("warren::listener", "warren_client_layer::listener"),
+    ("warren::management", "warren_http_server"),
     ("warren::node", "warren_node"),
     ("warren::peer", "warren_broker::peer"),
     ("warren::policy", "warren_policy_file"),
@@ -131,11 +131,13 @@ const MOVED: &[(&str, &str)] = &[
     ("warren::shard", "warren_broker::shard"),
     ("warren::tls", "warren_tls"),
     ("warren::transfer", "warren_broker::transfer"),
-    ("warren_amqp_server", "warren_clients"),
-    ("warren_amqp_server::connection", "warren_clients::handshake"),
+    ("warren_amqp_server", "warren_client_layer"),
+    ("warren_amqp_server::connection", "warren_client_layer::handshake"),
+    ("warren_clients", "warren_client_layer"),
+    ("warren_http::", "warren_http_server::"),
     ("warren_management", "warren_backup"),
-    ("warren_management", "warren_http"),
-    ("warren_management", "warren_http::handlers"),
+    ("warren_management", "warren_http_server"),
+    ("warren_management", "warren_http_server::handlers"),
     ("warren_management", "warren_policy_file"),
     ("warren_management", "warren_standby"),
     ("warren_management::backup", "warren_backup"),
@@ -182,11 +184,22 @@ mod tests {
     }
 
     #[test]
+    fn a_renamed_crate_is_selected_by_its_former_name() {
+        let mut config = LogConfig::default();
+        config.modules.insert("warren_clients::listener".to_owned(), Level::Debug);
+        config.modules.insert("warren_http::handlers".to_owned(), Level::Debug);
+        let filter = filter(&config);
+        assert!(filter.would_enable("warren_client_layer::listener", &Is::DEBUG));
+        assert!(filter.would_enable("warren_http_server::handlers::queues", &Is::DEBUG));
+        assert!(!filter.would_enable("warren_http_server::listener", &Is::DEBUG));
+    }
+
+    #[test]
     fn a_module_that_was_split_selects_all_its_successors() {
         let mut config = LogConfig::default();
         config.modules.insert("warren_management".to_owned(), Level::Debug);
         let filter = filter(&config);
-        for target in ["warren_http::listener", "warren_standby::site", "warren_policy_file::watch"] {
+        for target in ["warren_http_server::listener", "warren_standby::site", "warren_policy_file::watch"] {
             assert!(filter.would_enable(target, &Is::DEBUG), "{target}");
         }
     }

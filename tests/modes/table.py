@@ -141,7 +141,7 @@ class Table(unittest.TestCase):
 
     def test_a_pair_keeps_serving_every_feature_when_its_first_node_dies(self):
         site, sent = self.enterContext(Site("home", 3)), collections.defaultdict(list)
-        # The broker itself consumes prepared messages; tests/delivery kills nodes under them.
+        # The broker itself consumes prepared messages; tests/delivery-drill kills nodes under them.
         working = [cell for cell in cells(LOCAL_MODES) if cell.feature.settings != PREPARED]
         self.assertEqual({cell.outcome for cell in working}, {"Yes", "Local"})
         hidden = policy("hidden", r"^amq\.", settings_of("primary-backup", "queue", None, None)[0])

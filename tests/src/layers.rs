@@ -20,19 +20,18 @@ enum Layer {
 }
 
 /// The crates in `proto/` and `replication/` that do IO. All others there are pure.
-const IO_CRATES: [&str; 6] =
-    ["proto/auth", "proto/oauth", "proto/peer", "proto/tls", "proto/trust", "replication/store"];
+const IO_CRATES: [&str; 2] = ["proto/peer", "replication/store"];
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.
-const NEUTRAL_CRATES: [&str; 3] = ["proto/message", "proto/queue", "proto/selector"];
+const NEUTRAL_CRATES: [&str; 3] = ["proto/message", "proto/queue-messages", "proto/selector"];
 /// Libraries that only the server needs.
 const SERVER_LIBRARIES: [&str; 4] = ["chitchat", "openraft", "rocksdb", "tonic"];
 
 impl Layer {
     fn of(directory: &str) -> Option<Self> {
         Some(match directory.split('/').collect::<Vec<_>>()[..] {
-            ["proto" | "replication", _] | ["membership", ..] | ["broker", "config"] => Self::Foundation,
+            ["proto" | "security", _] | ["replication" | "membership", ..] | ["broker", "config"] => Self::Foundation,
             ["client", ..] => Self::Client,
             ["broker", "engine", _] => Self::Engine,
             ["broker", "services", _] => Self::Service,
@@ -55,13 +54,24 @@ impl Layer {
     }
 }
 
+/// The name of the crate in a directory: the directory's own name, and the role of a client or a server.
+fn crate_name(directory: &str) -> String {
+    match directory.split('/').collect::<Vec<_>>()[..] {
+        ["broker"] => "warren".to_owned(),
+        ["broker", "protocols", name] => format!("warren-{name}-server"),
+        ["client", name] => format!("warren-{name}-client"),
+        [.., name] => format!("warren-{name}"),
+        [] => String::new(),
+    }
+}
+
 fn is_pure(directory: &str) -> bool {
-    let by_default = directory.starts_with("proto/") || directory.starts_with("replication/");
+    let by_default = directory.starts_with("proto/") || directory.starts_with("replication");
     (by_default && !IO_CRATES.contains(&directory)) || OTHER_PURE_CRATES.contains(&directory)
 }
 
 fn is_protocol_neutral(directory: &str) -> bool {
-    directory.starts_with("replication/")
+    directory.starts_with("replication")
         || OTHER_PURE_CRATES.contains(&directory)
         || NEUTRAL_CRATES.contains(&directory)
 }
@@ -84,6 +94,9 @@ impl Workspace {
             .iter()
             .map(|(directory, manifest)| (manifest["package"]["name"].as_str().unwrap(), *directory))
             .collect();
+        for (name, directory) in &directories {
+            assert_eq!(*name, crate_name(directory), "the crate in {directory} is not named after its directory");
+        }
         let crates = manifests.iter().map(|(directory, manifest)| {
             let dependencies = dependency_names(manifest).map(|name| {
                 // Cargo makes a path dependency a member even if it is not listed, which would hide it from this test.
@@ -157,9 +170,9 @@ fn dependencies_follow_the_layers() {
 fn each_rule_detects_a_violation() {
     for (directory, dependency, expected) in [
         (
-            "broker/engine/core",
+            "broker/engine/broker",
             "broker/services/links",
-            "broker/engine/core (Engine) depends on broker/services/links (Service)",
+            "broker/engine/broker (Engine) depends on broker/services/links (Service)",
         ),
         (
             "broker/protocols/new",
@@ -169,7 +182,7 @@ fn each_rule_detects_a_violation() {
         ("broker/node", "tools/load", "broker/node (Node) depends on tools/load (Tool)"),
         ("tools/load", "broker/node", "tools/load (Tool) depends on broker/node (Node)"),
         ("client", "replication/store", "client is a client library, but depends on rocksdb"),
-        ("membership/catalog", "proto/tls", "membership/catalog is pure, but depends on tokio"),
+        ("membership/catalog", "security/tls", "membership/catalog is pure, but depends on tokio"),
         ("replication/ranges", "proto/amqp", "broker/engine/queue is protocol-neutral, but depends on proto/amqp"),
         ("misc", "bytes", "misc is in no layer"),
     ] {

@@ -28,7 +28,7 @@ PORTS = range(20_000, 32_000)
 CARGO_SUITES = {"doctests", "lint", "docs"}
 NEED_TEST_PROGRAMS = {"spring", "delivery"}
 # Directories of crates whose tests take long to compute and never wait.
-COMPUTE_CRATES = {"tests/sim", "replication/core", "membership/catalog", "broker/engine/queue", "broker/engine/shard",
+COMPUTE_CRATES = {"tests/simulation", "replication", "membership/catalog", "broker/engine/queue", "broker/engine/shard",
                   "proto/amqp"}
 # The summary omits passed jobs that are faster than this.
 NOTABLE_SECONDS = 5

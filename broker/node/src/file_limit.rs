@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use warren_broker::descriptors;
-use warren_clients::Clients;
+use warren_client_layer::Clients;
 use warren_config::Config;
 use warren_replication::plural;
 

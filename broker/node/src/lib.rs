@@ -58,7 +58,7 @@ use warren_broker::routing::Routes;
 use warren_broker::shard::{Shards, ShardsConfig, StartError};
 use warren_broker::transfer;
 use warren_catalog::Led;
-use warren_clients::{Clients, Registry};
+use warren_client_layer::{Clients, Registry};
 use warren_config::rabbitmq::storage::{self, StorageError};
 use warren_config::{Config, HttpConfig};
 use warren_http_client::model::Resources;
@@ -198,7 +198,8 @@ async fn serve(
     let http = http.into_std()?;
     let early = TcpListener::from_std(http.try_clone()?)?;
     let (waits, waits_for) = watch::channel(None);
-    let starting = tokio::spawn(warren_http::starting(config.node.name.clone(), waits_for, early, https.clone()));
+    let starting =
+        tokio::spawn(warren_http_server::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
     let mut listeners = settings::listeners(&config, &http, metrics.as_ref(), &amqp_listeners)?;
     listeners.extend(optional.iter().map(|bound| (bound.name, bound.listener.address())));
@@ -274,7 +275,7 @@ async fn serve(
     let mqtt = services::mqtt(&node, Arc::clone(&client_layer));
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
-    let api = warren_http::Server::new(
+    let api = warren_http_server::Server::new(
         services::start(&node, Arc::clone(&client_layer), mqtt.clone(), stall, &tasks),
         settings::http(config, &database),
         trust.clone(),

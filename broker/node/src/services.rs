@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use warren_backup::Backups;
-use warren_clients::Clients;
-use warren_http::Services;
+use warren_client_layer::Clients;
+use warren_http_server::Services;
 use warren_membership::clock;
 use warren_metrics::Metrics;
 use warren_mqtt_state::{MqttState, Settings};

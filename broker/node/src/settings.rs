@@ -8,11 +8,11 @@ use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
 use warren_broker::integrity::ScrubSettings;
 use warren_catalog::VOTES_ONLY;
-use warren_clients::listener::Listener;
-use warren_clients::report::Tuning;
-use warren_clients::tls;
+use warren_client_layer::listener::Listener;
+use warren_client_layer::report::Tuning;
+use warren_client_layer::tls;
 use warren_config::{BalancingConfig, Config};
-use warren_http::{ControlSocket, Encryption};
+use warren_http_server::{ControlSocket, Encryption};
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
 use warren_trust::Trust;
@@ -55,12 +55,12 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
 }
 
 /// The settings of the client layer, which may use this many sockets.
-pub(super) fn clients(config: &Config, sockets: usize) -> warren_clients::Settings {
+pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::Settings {
     /// The bytes of a content header frame besides the properties.
     const FRAME_OVERHEAD: usize = 20;
-    let (amqp, defaults) = (&config.amqp, warren_clients::Settings::default());
+    let (amqp, defaults) = (&config.amqp, warren_client_layer::Settings::default());
     let max_handshakes = defaults.max_handshakes.min(sockets / 8);
-    warren_clients::Settings {
+    warren_client_layer::Settings {
         cluster_name: config.cluster.name.clone(),
         proxy_protocol: amqp.proxy_protocol,
         loopback_users: config.users.loopback_only.clone(),
@@ -280,11 +280,11 @@ async fn address_towards(seeds: &[String], any: IpAddr) -> Option<IpAddr> {
 }
 
 /// The settings of the HTTP API.
-pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren_http::Settings {
+pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren_http_server::Settings {
     use warren_config::Dialect;
     let http = &config.http;
     let by_age = if database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
-    warren_http::Settings {
+    warren_http_server::Settings {
         dialect: http.dialect.unwrap_or(by_age),
         public_metrics: http.public_metrics,
         per_object_metrics: http.per_object_metrics,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use warren_catalog::Tenant;
-use warren_clients::quota::UPDATE_INTERVAL;
+use warren_client_layer::quota::UPDATE_INTERVAL;
 use warren_membership::Usage;
 
 use super::handle::Node;

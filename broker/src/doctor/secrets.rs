@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use warren_clients::tls;
+use warren_client_layer::tls;
 use warren_config::{Config, TlsConfig};
 use warren_replication::plural;
 
@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn an_expired_ca_for_clients_is_a_problem() {
-        let fixture = |name: &str| Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/tls/fixtures").join(name));
+        let fixture =
+            |name: &str| Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../security/tls/fixtures").join(name));
         let found = certificates(TlsConfig {
             certificate: fixture("leaf.pem"),
             key: fixture("pkcs8-aes.key"),

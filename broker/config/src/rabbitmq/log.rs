@@ -19,8 +19,8 @@ const LEVELS: &[(&str, Level)] = &[
 
 /// RabbitMQ's log categories, and the modules that log the same events.
 const CATEGORIES: &[(&str, &[&str])] = &[
-    ("connection", &["warren_amqp_server::connection", "warren_clients::connection"]),
-    ("channel", &["warren_amqp_server::channel", "warren_clients::channel"]),
+    ("connection", &["warren_amqp_server::connection", "warren_client_layer::connection"]),
+    ("channel", &["warren_amqp_server::channel", "warren_client_layer::channel"]),
     ("queue", &["warren_broker::shard"]),
     ("federation", &["warren_links"]),
 ];

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use warren_amqp::{FrameError, MethodId, ReplyCode, ShortStr, channel, connection};
 use warren_broker::operations::OperationError;
 use warren_catalog::Refusal;
-use warren_clients::handshake::OpenError;
-use warren_clients::{ChannelError, LimitError};
+use warren_client_layer::handshake::OpenError;
+use warren_client_layer::{ChannelError, LimitError};
 
 /// An error that closes a channel. It closes the connection instead if its code demands that, or if
 /// it did not happen on a channel.

@@ -6,7 +6,7 @@ use warren_amqp10::transport::Error;
 use warren_amqp10::{DecodeError, FrameError, condition};
 use warren_broker::operations::OperationError;
 use warren_catalog::Refusal;
-use warren_clients::ChannelError;
+use warren_client_layer::ChannelError;
 
 /// The maximum length of a description in bytes, so that an error fits into the smallest frame.
 const MAX_DESCRIPTION: usize = 400;

@@ -6,8 +6,8 @@ use warren_amqp10::transport::Open;
 use warren_amqp10::{Fields, Sections, Symbol, Symbols, condition};
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Arguments, Value};
-use warren_clients::channel::Declare;
-use warren_clients::context::Context;
+use warren_client_layer::channel::Declare;
+use warren_client_layer::context::Context;
 
 use crate::address::{Address, short};
 use crate::fault::Fault;

@@ -1,8 +1,8 @@
 //! AMQP 1.0 as RabbitMQ 4 serves it. This crate holds the protocol's state machines and maps them to the client layer,
-//! [`warren_clients`]. The codec is [`warren_amqp10`].
+//! [`warren_client_layer`]. The codec is [`warren_amqp10`].
 //!
 //! A connection is one task with its sessions. A session owns the windows and the delivery IDs that its links share.
-//! Each link has its own [`Channel`](warren_clients::channel::Channel), so it waits and fails independently.
+//! Each link has its own [`Channel`](warren_client_layer::channel::Channel), so it waits and fails independently.
 
 mod address;
 mod connection;
@@ -16,11 +16,11 @@ mod transactions;
 use std::sync::Arc;
 
 use warren_amqp10::{AMQP_HEADER, SASL_HEADER};
-use warren_clients::Registry;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::{ConnectionFuture, Handler};
-use warren_clients::net::Socket;
-use warren_clients::report::{Protocol, Tuning};
+use warren_client_layer::Registry;
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::{ConnectionFuture, Handler};
+use warren_client_layer::net::Socket;
+use warren_client_layer::report::{Protocol, Tuning};
 use warren_config::Secret;
 
 const PROTOCOL: Protocol = Protocol { name: "AMQP 1-0", event_name: "{1,0}", metrics_label: "amqp10" };

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_amqp10::condition;
 use warren_amqp10::messaging::DeliveryState;
-use warren_clients::channel::SharedTransaction;
-use warren_clients::context::Context;
+use warren_client_layer::channel::SharedTransaction;
+use warren_client_layer::context::Context;
 
 use crate::fault::Fault;
 

@@ -12,8 +12,8 @@ use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 
 use warren_backup::BackupError;
-use warren_clients::ChannelError;
-use warren_clients::streams::StreamError;
+use warren_client_layer::ChannelError;
+use warren_client_layer::streams::StreamError;
 use warren_consumer_groups::GroupError;
 use warren_definitions::policies::ChangeError;
 use warren_definitions::{ImportError, InputError};

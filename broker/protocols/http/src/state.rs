@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use warren_backup::Backups;
 use warren_broker::ports::ProposalError;
-use warren_clients::Clients;
+use warren_client_layer::Clients;
 use warren_config::{Dialect, Network};
 use warren_http_client::model::LocalQueues;
 use warren_links::Links;

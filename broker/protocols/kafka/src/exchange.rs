@@ -7,9 +7,9 @@ use std::sync::Arc;
 use fnv::FnvHasher;
 use warren_amqp::ShortStr;
 use warren_broker::heavy;
-use warren_clients::ChannelError;
-use warren_clients::channel::Publish;
-use warren_clients::request::{PublishError, Published, RequestChannel};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::Publish;
+use warren_client_layer::request::{PublishError, Published, RequestChannel};
 use warren_kafka::batch::Batch;
 use warren_kafka::{ErrorCode, Uuid};
 

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use tokio::time::{Instant, timeout_at};
 use warren_broker::heavy;
 use warren_catalog::Verb;
-use warren_clients::streams::{Fetch, Fetched, Isolation, Offset, Start, Stream, StreamError};
+use warren_client_layer::streams::{Fetch, Fetched, Isolation, Offset, Start, Stream, StreamError};
 use warren_convert::kafka::Served;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::fetch::{AbortedTransaction, PartitionData, Request, Response, TopicResponse};

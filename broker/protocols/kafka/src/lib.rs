@@ -24,11 +24,11 @@ mod session;
 
 use std::sync::Arc;
 
-use warren_clients::Clients;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::{ConnectionFuture, Handler};
-use warren_clients::net::Socket;
-use warren_clients::report::Protocol;
+use warren_client_layer::Clients;
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::{ConnectionFuture, Handler};
+use warren_client_layer::net::Socket;
+use warren_client_layer::report::Protocol;
 use warren_config::{Config, KafkaConfig, UserConfig};
 use warren_coordinator::Coordinator;
 

@@ -1,7 +1,7 @@
 //! ListOffsets, OffsetForLeaderEpoch and DeleteRecords.
 
 use warren_catalog::Verb;
-use warren_clients::streams::{Fetch, Isolation, Offset, Start, Stream};
+use warren_client_layer::streams::{Fetch, Isolation, Offset, Start, Stream};
 use warren_kafka::ErrorCode;
 use warren_kafka::batch::Batch;
 use warren_kafka::messages::{delete_records, list_offsets, offset_for_leader_epoch};

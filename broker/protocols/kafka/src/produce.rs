@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use warren_broker::heavy;
 use warren_broker::operations::{Partition, Topic};
 use warren_catalog::Verb;
-use warren_clients::streams::StreamError;
+use warren_client_layer::streams::StreamError;
 use warren_kafka::ErrorCode;
 use warren_kafka::batch::{Batch, Summary};
 use warren_kafka::compression::Compression;

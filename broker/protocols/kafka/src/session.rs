@@ -7,9 +7,9 @@ use tokio::task::coop::consume_budget;
 use warren_broker::operations::{Access, Operations, Topic};
 use warren_broker::ports::{Broker, Endpoint};
 use warren_catalog::{Command, Outcome, Owner, State, Verb};
-use warren_clients::context::Context;
-use warren_clients::report::ConnectionInfo;
-use warren_clients::streams::{Stream, Streams};
+use warren_client_layer::context::Context;
+use warren_client_layer::report::ConnectionInfo;
+use warren_client_layer::streams::{Stream, Streams};
 use warren_kafka::{ErrorCode, Uuid};
 use warren_replication::types::NodeId;
 

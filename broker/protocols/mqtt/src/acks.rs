@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use warren_clients::channel::Confirm;
+use warren_client_layer::channel::Confirm;
 use warren_mqtt::{QoS, Reason};
 
 use crate::progress::Ticket;

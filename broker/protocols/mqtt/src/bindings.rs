@@ -6,10 +6,10 @@
 use warren_broker::mqtt::Subscription;
 use warren_broker::operations::{Change, OperationError, Operations};
 use warren_catalog::{Arguments, Bind, Binding, Command, Destination, DestinationName, Value, Verb};
-use warren_clients::ChannelError;
-use warren_clients::channel::Declare;
-use warren_clients::context::Topology;
-use warren_clients::streams::QueueId;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::Declare;
+use warren_client_layer::context::Topology;
+use warren_client_layer::streams::QueueId;
 use warren_mqtt::topic;
 use warren_mqtt_state::queues;
 

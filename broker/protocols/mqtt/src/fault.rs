@@ -4,9 +4,9 @@ use std::fmt::{self, Display};
 
 use warren_broker::operations::OperationError;
 use warren_catalog::Refusal;
-use warren_clients::connection::CloseReason;
-use warren_clients::handshake::OpenError;
-use warren_clients::{ChannelError, LimitError};
+use warren_client_layer::connection::CloseReason;
+use warren_client_layer::handshake::OpenError;
+use warren_client_layer::{ChannelError, LimitError};
 use warren_mqtt::{DecodeError, Properties, Property, Reason};
 use warren_mqtt_state::{Eviction, StateError};
 

@@ -28,11 +28,11 @@ use std::sync::Arc;
 
 use warren_amqp::ShortStr;
 use warren_broker::auth::Credentials;
-use warren_clients::Registry;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::{ConnectionFuture, Handler};
-use warren_clients::net::Socket;
-use warren_clients::report::Protocol;
+use warren_client_layer::Registry;
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::{ConnectionFuture, Handler};
+use warren_client_layer::net::Socket;
+use warren_client_layer::report::Protocol;
 use warren_config::MqttConfig;
 use warren_mqtt::Version;
 use warren_mqtt_state::MqttState;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_clients::streams::Offset;
+use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason};
 

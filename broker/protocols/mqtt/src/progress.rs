@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_clients::channel::{PositionAnswer, PositionRequest};
-use warren_clients::streams::{Expected, Offset, StoredPosition};
+use warren_client_layer::channel::{PositionAnswer, PositionRequest};
+use warren_client_layer::streams::{Expected, Offset, StoredPosition};
 use warren_message::{Origin, RemoteQueue};
 use warren_ranges::RangeSet;
 

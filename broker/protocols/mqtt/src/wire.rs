@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use warren_buffer::WriteBuffer;
-use warren_clients::net::Socket;
+use warren_client_layer::net::Socket;
 use warren_mqtt::{MAX_PACKET_SIZE, Packet, PacketReader, Version};
 
 /// No further message is encoded while this many bytes are unwritten.

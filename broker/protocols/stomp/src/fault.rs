@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 
 use warren_amqp::ReplyCode;
 use warren_broker::operations::OperationError;
-use warren_clients::{ChannelError, LimitError};
+use warren_client_layer::{ChannelError, LimitError};
 use warren_convert::stomp::HeaderError;
 use warren_stomp::{Command, DestinationError, FrameError, Output};
 

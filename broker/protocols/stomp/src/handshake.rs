@@ -5,11 +5,11 @@ use rand::distr::{Alphanumeric, SampleString};
 use tokio::io::AsyncReadExt;
 use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, Proof};
-use warren_clients::channel::Channel;
-use warren_clients::connection::Connection;
-use warren_clients::handshake::{Handshake, Open};
-use warren_clients::report::Tuning;
-use warren_clients::sasl::SaslError;
+use warren_client_layer::channel::Channel;
+use warren_client_layer::connection::Connection;
+use warren_client_layer::handshake::{Handshake, Open};
+use warren_client_layer::report::Tuning;
+use warren_client_layer::sasl::SaslError;
 use warren_config::StompConfig;
 use warren_stomp::{Command, Frame, Version};
 

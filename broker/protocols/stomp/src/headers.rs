@@ -8,7 +8,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use warren_amqp::{FieldTable, Value};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::queue_name;
-use warren_clients::channel::Declare;
+use warren_client_layer::channel::Declare;
 use warren_convert::stomp::{HeaderError, number};
 use warren_stomp::{Destination, Frame};
 

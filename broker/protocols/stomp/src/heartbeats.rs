@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, Interval, MissedTickBehavior};
-use warren_clients::connection::Heartbeat;
+use warren_client_layer::connection::Heartbeat;
 use warren_convert::stomp::{HeaderError, number};
 
 /// The shortest interval, in milliseconds.

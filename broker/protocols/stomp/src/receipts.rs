@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Buf, BytesMut};
 use warren_amqp::ReplyCode;
-use warren_clients::channel::Confirm;
+use warren_client_layer::channel::Confirm;
 use warren_stomp::{Command, Output};
 
 use crate::fault::Fault;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use rustc_hash::FxHashMap;
 use warren_amqp::{ReplyCode, ShortStr};
-use warren_clients::ChannelError;
-use warren_clients::channel::Delivery;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::Delivery;
 use warren_convert::stomp::{HeaderError, ToHeaders};
 use warren_stomp::{Command, Frame, Output, Version, put_escaped, put_header, put_number};
 

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use warren_clients::net::Socket;
+use warren_client_layer::net::Socket;
 use warren_stomp::{FrameReader, MAX_HEAD_SIZE, Output};
 
 use crate::Transport;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use warren_clients::streams::Stored;
+use warren_client_layer::streams::Stored;
 use warren_convert::{amqp10, batch};
 use warren_message::{Envelope, Format, Malformed, Message};
 use warren_replication::types::Offset;

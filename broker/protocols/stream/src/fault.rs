@@ -5,7 +5,7 @@ use std::io;
 use warren_broker::operations::{OperationError, TopicError};
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
-use warren_clients::streams::StreamError;
+use warren_client_layer::streams::StreamError;
 use warren_stream::{Code, DecodeError, FrameTooLarge};
 
 /// Why a connection ends.

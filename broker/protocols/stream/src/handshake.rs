@@ -2,10 +2,10 @@
 
 use tracing::{debug, info};
 use warren_amqp::{FieldTable, ShortStr, Value};
-use warren_clients::connection::Connection;
-use warren_clients::handshake::{AuthenticationError, Handshake, Open, OpenError};
-use warren_clients::report::Tuning;
-use warren_clients::sasl::{self, SaslError};
+use warren_client_layer::connection::Connection;
+use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
+use warren_client_layer::report::Tuning;
+use warren_client_layer::sasl::{self, SaslError};
 use warren_stream::{Code, Command, Key, Properties, Request};
 
 use crate::fault::End;

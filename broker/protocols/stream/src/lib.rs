@@ -13,11 +13,11 @@ mod wire;
 
 use std::sync::Arc;
 
-use warren_clients::Registry;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::{ConnectionFuture, Handler};
-use warren_clients::net::Socket;
-use warren_clients::report::Protocol;
+use warren_client_layer::Registry;
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::{ConnectionFuture, Handler};
+use warren_client_layer::net::Socket;
+use warren_client_layer::report::Protocol;
 
 use session::Session;
 use wire::Wire;

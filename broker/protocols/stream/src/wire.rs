@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren_clients::net::Socket;
+use warren_client_layer::net::Socket;
 use warren_stream::{Command, FrameReader, Output};
 
 use crate::fault::End;

@@ -9,7 +9,7 @@ pub mod timeline;
 
 use std::sync::Arc;
 
-use warren_clients::Registry;
+use warren_client_layer::Registry;
 use warren_membership::Membership;
 use warren_mqtt_state::MqttState;
 use warren_service::{Cluster, Queues};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{Arguments, Method, ReplyCode, ShortStr, basic, queue};
-use warren_clients::channel::{Confirm, Delivery, Fetched, Reply, Sink};
+use warren_client_layer::channel::{Confirm, Delivery, Fetched, Reply, Sink};
 use warren_message::Message;
 
 use crate::fault::Fault;

@@ -1,7 +1,7 @@
 //! Maps the methods of a channel to operations of the client layer.
 
 use warren_amqp::{Method, access, basic, channel, confirm, tx};
-use warren_clients::channel::{Consume, Disposition};
+use warren_client_layer::channel::{Consume, Disposition};
 
 use super::Call;
 use crate::fault::Fault;

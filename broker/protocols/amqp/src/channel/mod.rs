@@ -14,9 +14,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp::{Arguments as _, MethodId, Payload, basic};
 use warren_broker::direct::Reply as DirectReply;
-use warren_clients::channel::{self as shared, Publish};
-use warren_clients::context::{Context, ProposalResult, QueueEvent, Retained};
-use warren_clients::{ChannelError, LimitError};
+use warren_client_layer::channel::{self as shared, Publish};
+use warren_client_layer::context::{Context, ProposalResult, QueueEvent, Retained};
+use warren_client_layer::{ChannelError, LimitError};
 
 use crate::fault::Fault;
 use crate::output::Output;

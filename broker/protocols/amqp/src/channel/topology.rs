@@ -4,7 +4,7 @@ use warren_amqp::{FieldTable, Method, ShortStr, exchange, queue};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::{Change, OperationError, Operations, exchange_name, queue_name};
 use warren_catalog::{Bind, DeclareExchange, DestinationName, ExchangeKind, Refusal, Verb};
-use warren_clients::channel::{Declare, Delete};
+use warren_client_layer::channel::{Declare, Delete};
 
 use super::Call;
 use crate::fault::Fault;

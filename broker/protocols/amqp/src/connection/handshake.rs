@@ -10,10 +10,10 @@ use warren_amqp::{Arguments, FieldTable, Frame, Method, OutBuffer, PROTOCOL_HEAD
 use warren_broker::identity::LINK_PRODUCT;
 use warren_broker::operations::Visitor;
 use warren_broker::sites;
-use warren_clients::connection::Connection;
-use warren_clients::handshake::{Handshake, Login, Open};
-use warren_clients::report::Tuning;
-use warren_clients::sasl::SaslError;
+use warren_client_layer::connection::Connection;
+use warren_client_layer::handshake::{Handshake, Login, Open};
+use warren_client_layer::report::Tuning;
+use warren_client_layer::sasl::SaslError;
 
 use super::{AmqpServer, PROTOCOL, Wire, sasl, server_properties};
 use crate::fault::Fault;

@@ -18,11 +18,11 @@ mod tests;
 use std::sync::Arc;
 
 use warren_amqp::FrameReader;
-use warren_clients::Registry;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::{ConnectionFuture, Handler};
-use warren_clients::net::Socket;
-use warren_clients::report::{Protocol, Tuning};
+use warren_client_layer::Registry;
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::{ConnectionFuture, Handler};
+use warren_client_layer::net::Socket;
+use warren_client_layer::report::{Protocol, Tuning};
 use warren_config::Secret;
 
 use server_properties::EarlyLinks;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_amqp::FieldTable;
 use warren_broker::auth::{Credentials, Proof};
-use warren_clients::sasl::{self, SaslError};
+use warren_client_layer::sasl::{self, SaslError};
 
 use super::Settings;
 

@@ -4,7 +4,7 @@ use tracing::debug;
 use warren_amqp10::transport::Begin;
 use warren_amqp10::{Body, Frame, condition};
 use warren_broker::direct::Reply;
-use warren_clients::context::QueueEvents;
+use warren_client_layer::context::QueueEvents;
 
 use super::{Client, End};
 use crate::fault::Fault;

@@ -10,11 +10,11 @@ use warren_amqp::FieldTable;
 use warren_amqp10::transport::{Close, Open};
 use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Value, condition, sasl};
 use warren_broker::auth::{Credentials, Proof};
-use warren_clients::connection::Connection;
-use warren_clients::handshake::{self, Handshake, Login, OpenError};
-use warren_clients::node_name;
-use warren_clients::report::Tuning;
-use warren_clients::sasl::{SaslError, credentials, mechanisms};
+use warren_client_layer::connection::Connection;
+use warren_client_layer::handshake::{self, Handshake, Login, OpenError};
+use warren_client_layer::node_name;
+use warren_client_layer::report::Tuning;
+use warren_client_layer::sasl::{SaslError, credentials, mechanisms};
 
 use super::Wire;
 use crate::fault::Fault;

@@ -14,9 +14,9 @@ use rustc_hash::FxHashMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use warren_amqp10::{FrameReader, FrameWriter, condition};
-use warren_clients::connection::{CloseReason, Connection, Event, Heartbeat};
-use warren_clients::handshake::Handshake;
-use warren_clients::net::Socket;
+use warren_client_layer::connection::{CloseReason, Connection, Event, Heartbeat};
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::net::Socket;
 
 use crate::Amqp10Server;
 use crate::fault::Fault;

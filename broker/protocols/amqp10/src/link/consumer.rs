@@ -5,8 +5,8 @@ use std::fmt::Display;
 use bytes::Bytes;
 use warren_amqp10::transport::{Attach, Flow, sender_settle_mode};
 use warren_amqp10::{FrameWriter, condition};
-use warren_clients::channel::Delivery;
-use warren_clients::report::LinkReport;
+use warren_client_layer::channel::Delivery;
+use warren_client_layer::report::LinkReport;
 use warren_convert::amqp10::{Delivered, encode_for_delivery};
 
 use super::Turn;

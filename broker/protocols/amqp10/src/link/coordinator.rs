@@ -7,8 +7,8 @@ use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transaction::{Declare, Declared, Discharge};
 use warren_amqp10::transport::{Attach, Transfer};
 use warren_amqp10::{Decode, Sections, condition};
-use warren_clients::ChannelError;
-use warren_clients::channel::{Channel, SharedTransaction};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Channel, SharedTransaction};
 
 use super::{Encoder, Inbound, Turn};
 use crate::fault::Fault;

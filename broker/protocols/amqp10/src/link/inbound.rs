@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp10::condition;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Attach, Transfer};
-use warren_clients::context::{Context, Retained};
-use warren_clients::report::LinkReport;
+use warren_client_layer::context::{Context, Retained};
+use warren_client_layer::report::LinkReport;
 
 use super::Turn;
 use crate::fault::Fault;

@@ -23,10 +23,10 @@ use warren_amqp10::transport::{self, Attach, Flow, Transfer};
 use warren_amqp10::{condition, messaging};
 use warren_broker::direct;
 use warren_catalog::Verb;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Channel, ClosingChannel, Disposition};
-use warren_clients::context::{Context, ProposalResult, QueueEvent};
-use warren_clients::report::LinkReport;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};
+use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
+use warren_client_layer::report::LinkReport;
 
 use crate::connection::Shared;
 use crate::fault::Fault;

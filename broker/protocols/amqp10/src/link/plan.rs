@@ -5,7 +5,7 @@ use warren_amqp10::messaging::{DeliveryState, Source, Target, TargetOrCoordinato
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_amqp10::{Symbols, Value, condition};
 use warren_broker::direct;
-use warren_clients::channel::{Declare, unique_name};
+use warren_client_layer::channel::{Declare, unique_name};
 
 use super::consumer::{Consumer, Kind};
 use super::coordinator::{self, Coordinator};

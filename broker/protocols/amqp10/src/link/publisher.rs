@@ -10,7 +10,7 @@ use warren_amqp10::transaction::TransactionalState;
 use warren_amqp10::transport::{Error, Transfer};
 use warren_amqp10::{FrameWriter, Sections, Value, condition};
 use warren_catalog::Resource;
-use warren_clients::channel::{Channel, Confirm};
+use warren_client_layer::channel::{Channel, Confirm};
 
 use super::window::{Amount, Window};
 use super::{Encoder, Inbound, Received, Turn, decided};

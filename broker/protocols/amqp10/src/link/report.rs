@@ -4,7 +4,7 @@ use warren_amqp::FieldTable;
 use warren_amqp10::Value;
 use warren_amqp10::messaging::TargetOrCoordinator;
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
-use warren_clients::report::LinkReport;
+use warren_client_layer::report::LinkReport;
 
 use super::{Link, Role};
 

@@ -2,8 +2,8 @@
 
 use warren_amqp::ShortStr;
 use warren_catalog::Bind;
-use warren_clients::channel::{Confirm, Delivery, Reply, Sink};
-use warren_clients::context::Context;
+use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
+use warren_client_layer::context::Context;
 use warren_message::Message;
 
 use super::Turn;

@@ -4,8 +4,8 @@ use warren_amqp::{FieldTable, ShortStr};
 use warren_amqp10::condition;
 use warren_broker::direct;
 use warren_catalog::{Arguments, Bind, DestinationName, Verb};
-use warren_clients::ChannelError;
-use warren_clients::channel::{Consume, Declare, Delete};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Consume, Declare, Delete};
 
 use super::{Completed, Link, Phase, Role, Turn, decided};
 use crate::fault::Fault;

@@ -10,7 +10,7 @@ use warren_amqp10::transport::Attach;
 use warren_amqp10::{Fields, Symbols, Value as Amqp10, condition};
 use warren_broker::operations::SELECTOR;
 use warren_catalog::Value;
-use warren_clients::channel::Declare;
+use warren_client_layer::channel::Declare;
 
 use super::steps::Step;
 use super::{Link, Turn};

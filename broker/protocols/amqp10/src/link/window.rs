@@ -1,8 +1,8 @@
 //! Sizes the credit of a publishing link by bytes, so that a slow queue stops the link before it exhausts the publish
 //! budget of the whole connection.
 
-use warren_clients::Settings;
-use warren_clients::quota::Allowance;
+use warren_client_layer::Settings;
+use warren_client_layer::quota::Allowance;
 
 /// The maximum of the credit and the unconfirmed messages together.
 const MAX_WINDOW: usize = 16_384;

@@ -13,8 +13,8 @@ use warren_amqp10::transport::{Attach, Role, Transfer};
 use warren_amqp10::{Encoded, Fields, Sections, Value, condition};
 use warren_broker::operations::OperationError;
 use warren_catalog::Refusal;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Channel, Declare, Delete};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Channel, Declare, Delete};
 
 use crate::fault::{Fault, Scope};
 use crate::link::{Completed, Encoder, Inbound, Turn, decided};

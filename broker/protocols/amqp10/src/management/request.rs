@@ -5,8 +5,8 @@ use percent_encoding::percent_decode_str;
 use warren_amqp10::{Items, Value};
 use warren_broker::arguments::from_wire;
 use warren_catalog::{Arguments, Bind, DeclareExchange, DestinationName, ExchangeKind, Refusal};
-use warren_clients::channel::Declare;
-use warren_clients::context::Context;
+use warren_client_layer::channel::Declare;
+use warren_client_layer::context::Context;
 
 use super::response::Response;
 

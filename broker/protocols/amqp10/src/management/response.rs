@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_amqp10::{Encode, Encoded, Value, encode, section};
 use warren_broker::arguments::to_wire;
 use warren_catalog::{Arguments, Bind, DestinationName};
-use warren_clients::context::Context;
+use warren_client_layer::context::Context;
 use warren_convert::amqp10::encode_table;
 
 use crate::link::Completed;

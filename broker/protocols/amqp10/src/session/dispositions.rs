@@ -3,8 +3,8 @@
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{self, Role};
 use warren_amqp10::{Fields, condition};
-use warren_clients::channel::Disposition;
-use warren_clients::context::Context;
+use warren_client_layer::channel::Disposition;
+use warren_client_layer::context::Context;
 use warren_message::{Annotation, MAX_ANNOTATIONS};
 
 use super::Session;

@@ -4,8 +4,8 @@
 use tracing::info;
 use warren_amqp10::condition;
 use warren_amqp10::transport::{Attach, Detach, Error, Flow};
-use warren_clients::channel::{Channel, ClosingChannel};
-use warren_clients::context::Context;
+use warren_client_layer::channel::{Channel, ClosingChannel};
+use warren_client_layer::context::Context;
 
 use super::Session;
 use crate::connection::Shared;

@@ -8,9 +8,9 @@ use rustc_hash::FxHashMap;
 use tracing::info;
 use warren_amqp10::transport::{Begin, End, Error, Flow};
 use warren_amqp10::{Body, condition};
-use warren_clients::channel::{Channel, ClosingChannel};
-use warren_clients::context::Context;
-use warren_clients::report::SessionReport;
+use warren_client_layer::channel::{Channel, ClosingChannel};
+use warren_client_layer::context::Context;
+use warren_client_layer::report::SessionReport;
 
 use crate::connection::Shared;
 use crate::fault::{Fault, Scope};

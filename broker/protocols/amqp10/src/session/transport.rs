@@ -6,7 +6,7 @@ use bytes::Bytes;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Begin, Disposition, Flow, Role};
 use warren_amqp10::{FrameWriter, Outgoing};
-use warren_clients::report::SessionReport;
+use warren_client_layer::report::SessionReport;
 
 /// The incoming window in frames. It is renewed when half is used, because link credit and the connection's publish
 /// budget limit the input.

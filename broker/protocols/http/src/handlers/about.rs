@@ -9,9 +9,9 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::hashes;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Disposition, Publish};
-use warren_clients::request::Published;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Disposition, Publish};
+use warren_client_layer::request::Published;
 use warren_definitions::fields::{Body, Field, Kind, required};
 
 use crate::auth::access::log_in_to_page;

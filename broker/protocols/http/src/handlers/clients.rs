@@ -11,7 +11,7 @@ use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::arguments::from_wire;
 use warren_catalog::{Queue, State, Value as Argument};
-use warren_clients::report::{ChannelReport, ConnectionInfo, ConnectionReport, ConsumerReport};
+use warren_client_layer::report::{ChannelReport, ConnectionInfo, ConnectionReport, ConsumerReport};
 use warren_definitions::arguments::to_json;
 use warren_definitions::fields;
 use warren_definitions::fields::{Field, optional};

@@ -6,7 +6,7 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::json;
-use warren_clients::streams::Streams;
+use warren_client_layer::streams::Streams;
 use warren_consumer_groups::{self as groups, Filter, Report};
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{ConsumerGroup, GroupReset, OffsetChange};

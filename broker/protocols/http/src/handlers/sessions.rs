@@ -4,7 +4,7 @@ use axum::extract::{Path, State as Shared};
 use axum::response::Response;
 use serde_json::{Value, json};
 use warren_broker::arguments::from_wire;
-use warren_clients::report::{LinkReport, SessionReport};
+use warren_client_layer::report::{LinkReport, SessionReport};
 use warren_definitions::arguments::to_json;
 
 use crate::auth::User;

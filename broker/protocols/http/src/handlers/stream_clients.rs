@@ -10,8 +10,8 @@ use axum::extract::{Path, State as Shared};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Map, Value, json};
-use warren_clients::report::{ConnectionInfo, ConnectionReport};
-use warren_clients::streams::{Fetch, Start, Stream, StreamError, Streams, Verb};
+use warren_client_layer::report::{ConnectionInfo, ConnectionReport};
+use warren_client_layer::streams::{Fetch, Start, Stream, StreamError, Streams, Verb};
 use warren_message::Producer;
 
 use super::clients::{self, Kind, Of, all, answer};

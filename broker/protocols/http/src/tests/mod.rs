@@ -17,7 +17,7 @@ use warren_backup::{Backups, QueueStore};
 use warren_broker::backup::Saved;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Permissions};
-use warren_clients::{Clients, Registry};
+use warren_client_layer::{Clients, Registry};
 use warren_config::Dialect;
 use warren_http_client::{Client, ClientError, Target};
 use warren_message::RemoteQueue;
@@ -98,7 +98,7 @@ impl Replicas for Empty {
 fn services(cluster: &Arc<FakeCluster>) -> Services {
     let empty = Arc::new(Empty(cluster.clone()));
     let registry = Arc::<Registry>::default();
-    let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_clients::Settings::default());
+    let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_client_layer::Settings::default());
     let mqtt =
         warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0, max_sessions_size: 0 };
     let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true));

@@ -7,7 +7,7 @@ use std::task::{Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite};
-use warren_clients::net::ReadHalf;
+use warren_client_layer::net::ReadHalf;
 use warren_kafka::frame;
 
 use crate::error::Fault;

@@ -10,9 +10,9 @@ use std::task::Poll;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
-use warren_clients::connection::{Connection, Event};
-use warren_clients::handshake::Handshake;
-use warren_clients::net::Socket;
+use warren_client_layer::connection::{Connection, Event};
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::net::Socket;
 use warren_kafka::frame;
 
 use crate::Server;

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use warren_broker::incidents::IncidentKind;
-use warren_clients::Clients;
-use warren_clients::streams::{
+use warren_client_layer::Clients;
+use warren_client_layer::streams::{
     Author, Expected, Offset, ProducerInfo, QueueId, Role, StoredPosition, Stream, StreamError, Streams, TransactionId,
 };
 use warren_coordinator::ports::{Cluster, Failure, OpenTransaction, Pending, Position, Term};

@@ -1,7 +1,7 @@
 //! Commits, reads and deletes the offsets of groups.
 
 use warren_catalog::Verb;
-use warren_clients::streams::{Author, Role};
+use warren_client_layer::streams::{Author, Role};
 use warren_coordinator::GroupHandle;
 use warren_coordinator::group::Caller;
 use warren_coordinator::limits::MAX_OFFSET_METADATA_BYTES;

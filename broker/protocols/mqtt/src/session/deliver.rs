@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use warren_amqp::ShortStr;
 use warren_broker::mqtt::{Run, publication_of};
-use warren_clients::channel::{Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink};
-use warren_clients::streams::Offset;
+use warren_client_layer::channel::{
+    Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink,
+};
+use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
 use warren_message::{Format, Message};
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, MaybeDone};
 use tracing::warn;
-use warren_clients::channel::MqttPublish;
+use warren_client_layer::channel::MqttPublish;
 use warren_convert::mqtt::{Expiry, Publication};
 use warren_message::Sender;
 use warren_mqtt::{Ack, Packet, Publish, QoS, Reason, topic};

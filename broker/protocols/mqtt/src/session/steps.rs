@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use warren_broker::mqtt::Subscriber;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Channel, Consume, Delete};
-use warren_clients::context::Context;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Channel, Consume, Delete};
+use warren_client_layer::context::Context;
 use warren_convert::mqtt::Publication;
 use warren_mqtt::Packet;
 use warren_mqtt_state::queues;

@@ -1,7 +1,7 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
 use warren_catalog::{Arguments, Bind, DestinationName};
-use warren_clients::channel::{Consume, Disposition};
+use warren_client_layer::channel::{Consume, Disposition};
 use warren_convert::stomp::number;
 use warren_stomp::{Command, Destination, Frame};
 

@@ -15,10 +15,10 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use warren_amqp::ReplyCode;
-use warren_clients::ChannelError;
-use warren_clients::channel::Channel;
-use warren_clients::connection::{Connection, Event, LEFT_WHILE_BLOCKED};
-use warren_clients::context::{Context, QueueEvents};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::Channel;
+use warren_client_layer::connection::{Connection, Event, LEFT_WHILE_BLOCKED};
+use warren_client_layer::context::{Context, QueueEvents};
 use warren_stomp::{Command, Frame};
 
 use crate::StompServer;

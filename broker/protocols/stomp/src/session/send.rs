@@ -3,8 +3,8 @@
 use rustc_hash::FxHashMap;
 use warren_amqp::ShortStr;
 use warren_broker::operations::OperationError;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Consume, Declare, Publish, unique_name};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Consume, Declare, Publish, unique_name};
 use warren_convert::stomp::{HeaderError, ToProperties};
 use warren_stomp::{Destination, Frame, TEMP_QUEUE};
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use warren_amqp::ShortStr;
-use warren_clients::channel::{Confirm, Delivery, Reply, Sink};
+use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
 use warren_message::Message;
 use warren_stomp::Output;
 

@@ -2,8 +2,8 @@
 
 use warren_amqp::ShortStr;
 use warren_catalog::{Bind, Verb};
-use warren_clients::ChannelError;
-use warren_clients::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
 
 use super::sink::Encoder;
 use super::{COMMIT_CHANNEL, Session};

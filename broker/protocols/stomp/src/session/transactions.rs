@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_amqp::ReplyCode;
-use warren_clients::ChannelError;
-use warren_clients::channel::{Disposition, Publish};
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::{Disposition, Publish};
 use warren_stomp::{Command, Frame};
 
 use super::Session;

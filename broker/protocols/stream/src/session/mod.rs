@@ -20,10 +20,10 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_clients::connection::{Connection, Event, Heartbeat};
-use warren_clients::handshake::Handshake;
-use warren_clients::report::StreamReport;
-use warren_clients::streams::Streams;
+use warren_client_layer::connection::{Connection, Event, Heartbeat};
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::report::StreamReport;
+use warren_client_layer::streams::Streams;
 use warren_stream::{Code, Command, Key, Publish, Request};
 
 use crate::StreamServer;

@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use tracing::debug;
 use warren_catalog::Verb;
-use warren_clients::report::PublisherReport;
-use warren_clients::streams::{Stream, StreamError};
+use warren_client_layer::report::PublisherReport;
+use warren_client_layer::streams::{Stream, StreamError};
 use warren_replication::types::Offset;
 use warren_stream::{Code, Output, Publish};
 

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 use warren_catalog::Verb;
-use warren_clients::streams::{Author, Fetch, Stream, StreamError};
+use warren_client_layer::streams::{Author, Fetch, Stream, StreamError};
 use warren_replication::types::Offset;
 use warren_stream::{Code, OffsetSpec, Output};
 

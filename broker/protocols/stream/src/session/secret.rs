@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use warren_broker::auth::{Credentials, Proof};
-use warren_clients::connection::RenewalError;
-use warren_clients::sasl;
+use warren_client_layer::connection::RenewalError;
+use warren_client_layer::sasl;
 use warren_stream::Code;
 
 use super::{Reply, Session};

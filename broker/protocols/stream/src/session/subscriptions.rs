@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::debug;
 use warren_catalog::Verb;
-use warren_clients::report::SubscriptionReport;
-use warren_clients::streams::{Fetch, Fetched, Reader, Start, Stream, StreamError, StreamFilter, Subscriber};
+use warren_client_layer::report::SubscriptionReport;
+use warren_client_layer::streams::{Fetch, Fetched, Reader, Start, Stream, StreamError, StreamFilter, Subscriber};
 use warren_replication::types::Offset;
 use warren_stream::{Code, OffsetSpec, Properties, Subscribe};
 

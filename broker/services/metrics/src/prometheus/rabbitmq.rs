@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use warren_broker::counters::Counters;
 use warren_broker::descriptors;
 use warren_catalog::State;
-use warren_clients::report::{ChannelReport, ConnectionReport};
+use warren_client_layer::report::{ChannelReport, ConnectionReport};
 use warren_service::{NodeStats, globals};
 use warren_shard::step::QueueStatus;
 

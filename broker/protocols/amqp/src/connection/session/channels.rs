@@ -4,8 +4,8 @@ use tokio::time::Instant;
 use tracing::info;
 use warren_amqp::{Method, Payload, channel};
 use warren_broker::direct::Reply as DirectReply;
-use warren_clients::channel::ClosingChannel;
-use warren_clients::context::{Context, ProposalResult, QueueEvents};
+use warren_client_layer::channel::ClosingChannel;
+use warren_client_layer::context::{Context, ProposalResult, QueueEvents};
 
 use super::Session;
 use crate::channel::Channel;

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tracing::debug;
 use warren_amqp::{Arguments, Frame, Method, OutBuffer, Payload, ReplyCode, ShortStr, connection};
-use warren_clients::connection::{
+use warren_client_layer::connection::{
     AlarmNotice, CloseReason, Connection, Event, Heartbeat, LEFT_WHILE_BLOCKED, sleep_until,
 };
 

@@ -12,10 +12,10 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use warren_amqp::ShortStr;
 use warren_broker::ports::Broker;
-use warren_clients::handshake::Handshake;
-use warren_clients::listener::Handler;
-use warren_clients::net::{Peer, Socket};
-use warren_clients::{Clients, Registry, Settings};
+use warren_client_layer::handshake::Handshake;
+use warren_client_layer::listener::Handler;
+use warren_client_layer::net::{Peer, Socket};
+use warren_client_layer::{Clients, Registry, Settings};
 pub(super) use warren_fake_broker::{FakeBroker, token};
 
 use super::AmqpServer;

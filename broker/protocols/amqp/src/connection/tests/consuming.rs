@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use warren_amqp::{FieldTable, Method, PropertiesBuilder, Value, basic, queue};
 use warren_catalog::Command;
-use warren_clients::Settings;
+use warren_client_layer::Settings;
 use warren_policy::PolicySource;
 use warren_shard::step::Local;
 

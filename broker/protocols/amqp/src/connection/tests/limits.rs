@@ -2,7 +2,7 @@
 
 use warren_amqp::{channel, connection};
 use warren_catalog::{Command, UserLimits, VhostLimits};
-use warren_clients::Settings;
+use warren_client_layer::Settings;
 use warren_membership::Usage;
 
 use super::super::testing::{Client, Node, short};

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use warren_amqp::{ContentHeader, Method, basic, channel, connection};
-use warren_clients::Settings;
+use warren_client_layer::Settings;
 
 use super::super::testing::Node;
 use super::NO_PROPERTIES;

@@ -50,7 +50,7 @@ impl Client {
 #[tokio::test]
 async fn cancel_and_close_are_confirmed_after_the_queue_has_processed_them() {
     for how in WAYS {
-        let node = Node::with(warren_clients::Settings::default());
+        let node = Node::with(warren_client_layer::Settings::default());
         let mut client = node.channel().await;
         client.declare(1, "q").await;
         client.publish_to(1, "q", b"held").await;
@@ -176,7 +176,7 @@ async fn a_full_channel_holds_back_consumers_that_acknowledge_nothing() {
 async fn a_redirected_link_does_not_wait_for_unreachable_queues() {
     let never = Duration::from_secs(3_600);
     let node =
-        Node::with(warren_clients::Settings { close_timeout: never, queue_timeout: never, ..Default::default() });
+        Node::with(warren_client_layer::Settings { close_timeout: never, queue_timeout: never, ..Default::default() });
     let mut link = node.raw();
     link.send_raw(&PROTOCOL_HEADER).await;
     link.method().await;

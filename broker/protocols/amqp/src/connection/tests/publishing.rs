@@ -1,7 +1,7 @@
 //! Publishes, confirms, returns.
 
 use warren_amqp::{FieldTable, Method, Properties, PropertiesBuilder, Value, basic, channel, exchange};
-use warren_clients::Settings;
+use warren_client_layer::Settings;
 
 use super::super::testing::{Node, short};
 use super::NO_PROPERTIES;

@@ -1,7 +1,7 @@
 //! Transactions (class `tx`).
 
 use warren_amqp::{Method, basic, channel, confirm, queue, tx};
-use warren_clients::Settings;
+use warren_client_layer::Settings;
 use warren_replication::message::SettleReason;
 use warren_shard::step::Local;
 

@@ -6,8 +6,8 @@ use axum::http::{StatusCode, Uri};
 use warren_broker::local_channel::Gone;
 use warren_broker::operations::{Operations, Present, queue_name};
 use warren_catalog::{Arguments, Command, DeclareQueue, Outcome};
-use warren_clients::ChannelError;
-use warren_clients::channel::Delete;
+use warren_client_layer::ChannelError;
+use warren_client_layer::channel::Delete;
 use warren_definitions::arguments::from_json;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 

@@ -1,5 +1,5 @@
 //! A channel for messages that the broker moves itself: events, exchange history, redrives and restores. It addresses
-//! queues by ID and checks no permissions, so client protocols use `warren-clients` instead.
+//! queues by ID and checks no permissions, so client protocols use `warren-client-layer` instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

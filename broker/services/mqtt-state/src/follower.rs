@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use warren_catalog::mqtt::TOMBSTONE_RETENTION;
-use warren_clients::report::Protocol;
-use warren_clients::streams::{Fetch, Offset, QueueId, Start, Stored, Stream, StreamError, Streams};
+use warren_client_layer::report::Protocol;
+use warren_client_layer::streams::{Fetch, Offset, QueueId, Start, Stored, Stream, StreamError, Streams};
 use warren_membership::clock;
 use warren_message::Message;
 

@@ -12,7 +12,7 @@ use tracing::warn;
 use warren_broker::events;
 use warren_broker::ports::Broker;
 use warren_catalog::{Command, State, standby};
-use warren_clients::Clients;
+use warren_client_layer::Clients;
 use warren_replication::types::QueueId;
 
 use crate::error::StateError;

@@ -1,4 +1,4 @@
-//! Mutation tests of partitioned queues. Each mutation has a stored history in `tests/sim/partitions/histories`.
+//! Mutation tests of partitioned queues. Each mutation has a stored history in `tests/simulation/partitions/histories`.
 
 use warren_history::{Proof, check_declarations, mutations};
 use warren_replication::mutation::{self, Mutation};

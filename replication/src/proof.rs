@@ -1,4 +1,4 @@
-//! Mutation tests of the replicas. Each mutation has a stored history in `replication/core/histories`, which must cause
+//! Mutation tests of the replicas. Each mutation has a stored history in `replication/histories`, which must cause
 //! one of the violations that are declared here. Mutations that the simulation cannot expose have a scenario instead.
 
 #![allow(clippy::unwrap_used, clippy::panic)]

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
 use warren_catalog::Verb;
-use warren_clients::streams::{Offset, QueueId, StreamError};
+use warren_client_layer::streams::{Offset, QueueId, StreamError};
 use warren_convert::mqtt::Publication;
 use warren_membership::clock;
 

@@ -1,4 +1,4 @@
-//! Mutation tests of shards and nodes. Each mutation has a stored history in `tests/sim/histories`, which must cause one
+//! Mutation tests of shards and nodes. Each mutation has a stored history in `tests/simulation/histories`, which must cause one
 //! of the violations that are declared here.
 
 use std::fmt::Write;

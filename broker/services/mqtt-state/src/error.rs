@@ -2,7 +2,7 @@
 
 use warren_broker::operations::OperationError;
 use warren_broker::ports::ProposalError;
-use warren_clients::streams::StreamError;
+use warren_client_layer::streams::StreamError;
 
 /// The error of an operation on MQTT's state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

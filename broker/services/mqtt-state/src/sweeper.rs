@@ -14,7 +14,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
-use warren_clients::streams::{Offset, QueueId};
+use warren_client_layer::streams::{Offset, QueueId};
 use warren_membership::clock;
 use warren_message::Producer;
 
