@@ -28,7 +28,7 @@ BOUND ?= large
 DRILLS ?= all
 QUEUES ?= 2000
 SEED ?= 1
-FROM ?= 1ce3825
+FROM ?= 0.3.0
 DEB ?= $(CARGO_TARGET_DIR)/debian
 
 .PHONY: help

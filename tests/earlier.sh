@@ -1,10 +1,16 @@
 #!/bin/bash
-# Says where the program of an earlier commit is: in the user's cache folder, built once.
-# Usage: earlier.sh COMMIT
+# Prints the path of an earlier version's binary. It is built once, in the user's cache directory.
+# Usage: earlier.sh RELEASE|COMMIT
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=$(git rev-parse --short "$1^{commit}")
+case $1 in
+0.1.0) revision=8e1274b ;;
+0.2.0) revision=8a91ded ;;
+0.3.0) revision=1ce3825 ;;
+*) revision=$1 ;;
+esac
+commit=$(git rev-parse --short "$revision^{commit}")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/warren/earlier
 if [[ ! -x $cache/warren-$commit ]]; then
     rm -rf "$cache/source"

@@ -69,7 +69,7 @@ async fn an_outbox_leaves_the_row_of_another_one_alone() {
 async fn the_tables_of_an_earlier_release_still_work() {
     let (_place, broker) = broker(&["released", "released.again"]).await;
     let (_folder, database) = database().await;
-    sqlx::raw_sql(include_str!("../../../../client/tests/release-8a91ded.sql")).execute(database.pool()).await.unwrap();
+    sqlx::raw_sql(include_str!("../../../../client/tests/release-0.2.0.sql")).execute(database.pool()).await.unwrap();
     let outbox = Outbox::open(broker.clone(), database.clone(), "ledger").await.unwrap();
     let mut received = Received::from(&broker, "released");
     let first = received.next().await;

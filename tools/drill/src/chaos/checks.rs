@@ -182,7 +182,7 @@ impl Run<'_> {
         self.chaos.await_flows(what, &self.flows, lacks)
     }
 
-    /// Whether all nodes have incidents and verification, which release 1ce3825 lacks.
+    /// Whether all nodes have incidents and verification, which release 0.3.0 lacks.
     fn is_current(&self) -> bool {
         let mut programs: Vec<_> =
             self.sites.iter().flat_map(|site| site.nodes().iter().map(|node| site.local.program(&node.name))).collect();

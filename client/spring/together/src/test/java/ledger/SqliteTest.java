@@ -24,7 +24,7 @@ class SqliteTest {
   @Test
   void theTablesOfAnEarlierReleaseStillWork(@TempDir Path directory) {
     String url = "jdbc:sqlite:" + directory.resolve("ledger.db") + "?busy_timeout=60000";
-    new ResourceDatabasePopulator(new FileSystemResource("../../tests/release-8a91ded.sql"))
+    new ResourceDatabasePopulator(new FileSystemResource("../../tests/release-0.2.0.sql"))
         .execute(new DriverManagerDataSource(url));
     try (Application application = new Application(url, List.of())) {
       // The relay retries until this call has declared the queue.

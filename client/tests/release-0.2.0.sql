@@ -1,4 +1,4 @@
--- An SQLite database as the libraries of release 8a91ded left it. The Spring starter wrote the first
+-- An SQLite database as the libraries of release 0.2.0 left it. The Spring starter wrote the first
 -- outbox row and the inbox row, whose message body is "an entry". The Rust library wrote the second
 -- outbox row; only its outbox and destination were changed to match the first.
 
