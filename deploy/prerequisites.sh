@@ -1,6 +1,6 @@
 #!/bin/bash
 # Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq
+# and says which. Usage: prerequisites.sh build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deny|deb|packages|ctl-tools|rabbitmq
 set -euo pipefail
 
 what=${1:-build}
@@ -99,6 +99,9 @@ rust)
     need redis-server redis-server
     need mariadb-install-db mariadb-server
     ;;
+deny)
+    need cargo-deny cargo-deny
+    ;;
 deb)
     need dh debhelper
     ;;
@@ -116,7 +119,7 @@ rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
 *)
-    echo "usage: $0 build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deb|packages|ctl-tools|rabbitmq" >&2
+    echo "usage: $0 build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deny|deb|packages|ctl-tools|rabbitmq" >&2
     exit 2
     ;;
 esac
