@@ -1,7 +1,7 @@
 //! The authorization point. Every protocol, HTTP route and link asks [`permits`] whether a principal
 //! may perform an action in a virtual host. No other code reads permissions or token scopes.
 //!
-//! `docs/security.md` states the rules for operators.
+//! `docs/authorization.md` states the rules for operators.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
