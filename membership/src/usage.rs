@@ -59,7 +59,7 @@ impl QuotaReport {
     /// The name, the value and the use of each limit that is set.
     pub fn named(&self) -> impl Iterator<Item = (&'static str, u64, u64)> + use<> {
         let [messages, bytes] = self.used.rates.map(|rate| rate.saturating_add(500) / 1000);
-        let limits = self.quota.named().into_iter().zip([messages, bytes, self.used.stored]);
+        let limits = self.quota.for_publishers().into_iter().zip([messages, bytes, self.used.stored]);
         limits.filter_map(|((name, limit), used)| Some((name, limit?, used)))
     }
 }

@@ -26,7 +26,8 @@ async fn gossip(node: &Node, stored: watch::Receiver<BTreeMap<Tenant, u64>>) {
     let mut reported = Usage::default();
     loop {
         ticks.tick().await;
-        let quotas = node.membership.state().quotas();
+        let mut quotas = node.membership.state().quotas();
+        quotas.retain(|_, quota| quota.limits_publishers());
         let elsewhere = if quotas.is_empty() { Usage::default() } else { node.membership.usage_elsewhere() };
         let quotas = node.registry.quotas().update(&quotas, &stored.borrow(), &elsewhere.quotas);
         let usage = Usage { quotas, ..node.registry.usage(node) };

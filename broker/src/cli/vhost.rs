@@ -25,8 +25,8 @@ pub(super) enum Action {
         /// The name of the virtual host.
         name: String,
     },
-    /// Limit a virtual host's connections and queues (max-connections, max-queues), or set a quota (max-publish-rate,
-    /// max-publish-byte-rate, max-stored-bytes).
+    /// Limit a virtual host's objects (max-connections, max-queues, max-exchanges, max-bindings), or set a quota
+    /// (max-publish-rate, max-publish-byte-rate, max-stored-bytes).
     Limit {
         #[command(subcommand)]
         limit: Limit,

@@ -16,7 +16,10 @@ impl State {
                 self.set_permissions(user, vhost, Some(permissions), changes)
             }
             Command::ClearPermissions { user, vhost } => self.set_permissions(user, vhost, None, changes),
-            Command::DeclareExchange(declare) => self.declare_exchange(declare, changes),
+            Command::DeclareExchange(declare) => {
+                self.check_room_for_exchange(declare)?;
+                self.declare_exchange(declare, changes)
+            }
             Command::DeleteExchange { vhost, name, if_unused } => {
                 self.delete_exchange(vhost, name, *if_unused, changes)
             }
@@ -33,7 +36,7 @@ impl State {
                 self.drop_process(process, changes);
                 Ok(Outcome::Done)
             }
-            Command::Bind(bind) => self.bind(bind, changes),
+            Command::Bind(bind) => self.bind_within_limit(bind, changes),
             Command::Unbind(bind) => self.unbind(bind, changes),
             Command::SetParameter { key, value } => self.set_parameter(key, value, changes),
             Command::ClearParameter { key } => self.clear_parameter(key, changes),

@@ -43,7 +43,7 @@ impl State {
 
     /// Returns the type that the source exchange routes as, and the binding with the names
     /// resolved. The refusals are those of RabbitMQ.
-    fn check_bind(&self, bind: &Bind) -> Result<(ExchangeKind, Binding), Refusal> {
+    pub(super) fn check_bind(&self, bind: &Bind) -> Result<(ExchangeKind, Binding), Refusal> {
         if bind.exchange.is_empty() {
             return Err(Refusal::DefaultExchange);
         }

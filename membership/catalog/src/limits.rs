@@ -1,5 +1,5 @@
-//! The limits of vhosts and users. The catalog stores them all, but enforces only the limit of
-//! queues. The nodes count connections and channels, and enforce quotas.
+//! The limits of vhosts and users. The catalog stores them all, but enforces only those of
+//! queues, exchanges and bindings. The nodes count connections and channels, and enforce quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Change, Command, Outcome};
-use super::refusal::Refusal;
+use super::command::{Bind, Change, Command, DeclareExchange, Outcome};
+use super::refusal::{Refusal, Resource};
+use super::standby::is_passive;
+use super::topology::is_reserved;
 
 /// The owner of a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,7 +39,7 @@ impl fmt::Display for Tenant {
     }
 }
 
-/// The limits on a tenant's publishers on all nodes together; `None` = unlimited.
+/// A tenant's share of the cluster, on all nodes together; `None` = unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     /// Messages per second.
@@ -46,6 +48,10 @@ pub struct Quota {
     pub max_publish_byte_rate: Option<u64>,
     /// The bytes in one replica of each queue. Only vhosts have this limit.
     pub max_stored_bytes: Option<u64>,
+    /// Exchanges, not counting the predeclared ones. Only vhosts have this limit.
+    pub max_exchanges: Option<u64>,
+    /// Bindings. Only vhosts have this limit.
+    pub max_bindings: Option<u64>,
 }
 
 impl Quota {
@@ -55,6 +61,10 @@ impl Quota {
     pub const PUBLISH_BYTE_RATE: &str = "max-publish-byte-rate";
     /// The name of [`Self::max_stored_bytes`] in the API.
     pub const STORED_BYTES: &str = "max-stored-bytes";
+    /// The name of [`Self::max_exchanges`] in the API.
+    pub const EXCHANGES: &str = "max-exchanges";
+    /// The name of [`Self::max_bindings`] in the API.
+    pub const BINDINGS: &str = "max-bindings";
 
     /// Whether it limits nothing.
     #[must_use]
@@ -62,9 +72,15 @@ impl Quota {
         *self == Self::default()
     }
 
-    /// The limits with their names.
+    /// Whether it can hold back a publish.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, Option<u64>); 3] {
+    pub fn limits_publishers(&self) -> bool {
+        self.for_publishers().iter().any(|(_, limit)| limit.is_some())
+    }
+
+    /// The limits that hold back publishes, with their names.
+    #[must_use]
+    pub const fn for_publishers(&self) -> [(&'static str, Option<u64>); 3] {
         [
             (Self::PUBLISH_RATE, self.max_publish_rate),
             (Self::PUBLISH_BYTE_RATE, self.max_publish_byte_rate),
@@ -144,7 +160,8 @@ impl UserLimits {
 }
 
 fn with_quota(counts: [(&'static str, Option<u64>); 2], quota: Quota) -> impl Iterator<Item = (&'static str, u64)> {
-    counts.into_iter().chain(quota.named()).filter_map(|(name, limit)| Some((name, limit?)))
+    let topology = [(Quota::EXCHANGES, quota.max_exchanges), (Quota::BINDINGS, quota.max_bindings)];
+    counts.into_iter().chain(topology).chain(quota.for_publishers()).filter_map(|(name, limit)| Some((name, limit?)))
 }
 
 impl State {
@@ -205,6 +222,49 @@ impl State {
         user.limits = limits;
         changes.push(Change::Users);
         Ok(Outcome::Done)
+    }
+
+    /// Checks that the vhost has room for an exchange, unless the exchange exists. A standby site copies whatever the
+    /// active site has, even above a limit that was lowered later.
+    ///
+    /// # Errors
+    /// The vhost does not exist, or has reached the limit.
+    pub fn check_room_for_exchange(
+        &self,
+        DeclareExchange { vhost, name, .. }: &DeclareExchange,
+    ) -> Result<(), Refusal> {
+        let known = self.vhost(vhost)?;
+        let Some(limit) = known.limits.quota.max_exchanges else { return Ok(()) };
+        let declared = || known.exchanges.keys().filter(|name| !name.is_empty() && !is_reserved(name)).count() as u64;
+        if known.exchanges.contains_key(name) || is_passive(self) || declared() < limit {
+            return Ok(());
+        }
+        let text = format!("cannot declare exchange '{name}': exchange limit in vhost '{vhost}' ({limit}) is reached");
+        Err(Refusal::Limit(text))
+    }
+
+    /// Checks that the vhost has room for another binding from an exchange. A standby site is exempt, as above.
+    ///
+    /// # Errors
+    /// The vhost does not exist, or has reached the limit.
+    pub fn check_room_for_binding(&self, vhost: &str, exchange: &str) -> Result<(), Refusal> {
+        let known = self.vhost(vhost)?;
+        let Some(limit) = known.limits.quota.max_bindings else { return Ok(()) };
+        if is_passive(self) || known.exchanges.values().map(|it| it.bindings.len() as u64).sum::<u64>() < limit {
+            return Ok(());
+        }
+        let source = Resource::exchange(vhost, exchange);
+        Err(Refusal::Limit(format!("cannot bind to {source}: the vhost's binding limit ({limit}) is reached")))
+    }
+
+    /// Applies a client's binding. The bindings of a super stream's partitions are not refused, because `max-queues`
+    /// bounds them and a super stream is created whole.
+    pub(super) fn bind_within_limit(&mut self, bind: &Bind, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
+        let (_, binding) = self.check_bind(bind)?;
+        if !self.exchange(&bind.vhost, &bind.exchange)?.bindings.contains(&binding) {
+            self.check_room_for_binding(&bind.vhost, &bind.exchange)?;
+        }
+        self.bind(bind, changes)
     }
 
     /// Checks that the vhost has room for the hidden queue of a new exchange. Hidden queues have an allowance of their own,

@@ -149,6 +149,9 @@ pub enum Refusal {
     /// policies.
     #[error("{0}")]
     Policy(String),
+    /// The vhost has reached its limit of exchanges or bindings. Since version 9.
+    #[error("{0}")]
+    Limit(String),
 }
 
 impl Refusal {
@@ -167,6 +170,7 @@ impl Refusal {
             | Self::OldDisk(_)
             | Self::NoReplica(_)
             | Self::QueueLimit { .. }
+            | Self::Limit(_)
             | Self::Policy(_) => (406, "PRECONDITION_FAILED"),
             Self::UnknownExchangeType(_) => (503, "COMMAND_INVALID"),
             Self::UnknownVhost(_) | Self::UnknownUser(_) => (530, "NOT_ALLOWED"),

@@ -65,7 +65,9 @@ impl From<OperationError> for Fault {
         let condition = match &error {
             OperationError::Refused(Refusal::NotFound(_)) => condition::NOT_FOUND,
             OperationError::Refused(Refusal::Locked(_)) => condition::RESOURCE_LOCKED,
-            OperationError::Refused(Refusal::QueueLimit { .. }) => condition::RESOURCE_LIMIT_EXCEEDED,
+            OperationError::Refused(Refusal::QueueLimit { .. } | Refusal::Limit(_)) => {
+                condition::RESOURCE_LIMIT_EXCEEDED
+            }
             OperationError::Refused(Refusal::Reserved(_) | Refusal::DefaultExchange | Refusal::SystemExchange(_))
             | OperationError::AccessRefused(_) => condition::UNAUTHORIZED_ACCESS,
             OperationError::Refused(_) | OperationError::PreconditionFailed(_) => condition::PRECONDITION_FAILED,

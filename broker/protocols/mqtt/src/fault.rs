@@ -58,7 +58,7 @@ impl From<OperationError> for Fault {
     fn from(error: OperationError) -> Self {
         let reason = match error {
             OperationError::AccessRefused(_) => Reason::NOT_AUTHORIZED,
-            OperationError::Refused(Refusal::QueueLimit { .. }) => Reason::QUOTA_EXCEEDED,
+            OperationError::Refused(Refusal::QueueLimit { .. } | Refusal::Limit(_)) => Reason::QUOTA_EXCEEDED,
             _ => Reason::IMPLEMENTATION_SPECIFIC_ERROR,
         };
         Self::new(reason, error)

@@ -47,6 +47,8 @@ pub fn amend_vhost(changes: &Map<String, Value>, limits: &mut VhostLimits) -> Re
         [
             ("max-connections", max_connections),
             ("max-queues", max_queues),
+            (Quota::EXCHANGES, &mut quota.max_exchanges),
+            (Quota::BINDINGS, &mut quota.max_bindings),
             (Quota::PUBLISH_RATE, &mut quota.max_publish_rate),
             (Quota::PUBLISH_BYTE_RATE, &mut quota.max_publish_byte_rate),
             (Quota::STORED_BYTES, &mut quota.max_stored_bytes),

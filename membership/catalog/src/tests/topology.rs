@@ -336,3 +336,29 @@ fn a_waiting_room_comes_and_goes_with_its_exchange_and_no_client_finds_it() {
     world.ok(Command::DeleteVhost { name: "/".into() });
     assert_eq!(world.state.queues().len(), 0);
 }
+
+#[test]
+fn limits_refuse_new_exchanges_and_bindings_but_not_existing_ones() {
+    let mut world = World::of(1);
+    world.ok(Command::RaiseVersion { to: VERSION });
+    world.declare(durable("q"));
+    let quota = Quota { max_exchanges: Some(1), max_bindings: Some(2), ..Quota::default() };
+    world.ok(VhostLimits::default().with(quota).command("/".into()));
+    for _ in 0..2 {
+        world.ok(Command::DeclareExchange(exchange("x", ExchangeKind::Direct)));
+        world.ok(Command::Bind(bind("x", "q", "a")));
+        world.ok(Command::Bind(bind("amq.topic", "q", "a")));
+    }
+    assert_eq!(
+        world.refused(Command::DeclareExchange(exchange("y", ExchangeKind::Direct))),
+        "PRECONDITION_FAILED - cannot declare exchange 'y': exchange limit in vhost '/' (1) is reached"
+    );
+    assert_eq!(
+        world.refused(Command::Bind(bind("x", "q", "b"))),
+        "PRECONDITION_FAILED - cannot bind to exchange 'x' in vhost '/': the vhost's binding limit (2) is reached"
+    );
+    assert_eq!(snapshot::decode(&snapshot::encode(&world.state).unwrap()).unwrap(), world.state);
+    world.ok(Command::DeleteExchange { vhost: "/".into(), name: "x".into(), if_unused: false });
+    world.ok(Command::DeclareExchange(exchange("y", ExchangeKind::Direct)));
+    world.ok(Command::Bind(bind("y", "q", "b")));
+}

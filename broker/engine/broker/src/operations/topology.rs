@@ -60,6 +60,7 @@ impl Operations<'_> {
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         self.access.check_passing_on(self.catalog, &resource, &declare.arguments, "alternate-exchange")?;
         self.check_tap(&declare)?;
+        self.catalog.check_room_for_exchange(&declare)?;
         if self.catalog.exchange(&declare.vhost, &declare.name).is_err() && !declare.internal {
             refuse(self.catalog.policies().exchange_conflict(&declare.vhost, &declare.name, declare.kind))?;
         }
@@ -169,6 +170,7 @@ impl Operations<'_> {
             return Ok(None);
         }
         self.check_partition_change(&bind.exchange, &binding)?;
+        self.catalog.check_room_for_binding(&bind.vhost, &bind.exchange)?;
         Ok(Some(Command::Bind(bind)))
     }
 
@@ -176,7 +178,7 @@ impl Operations<'_> {
     /// takes these steps calls this first, so that a refusal leaves nothing behind.
     ///
     /// # Errors
-    /// A permission is missing, or the exchange does not exist.
+    /// A permission is missing, the exchange does not exist, or the vhost has no room for the binding.
     pub fn check_new_consumer(&self, queue: &str, source: Option<(&str, &str)>) -> Result<(), OperationError> {
         let resource = self.access.queue(queue);
         self.access.check(self.catalog, Verb::Configure, &resource)?;
@@ -191,6 +193,9 @@ impl Operations<'_> {
                 owner: self.owner,
             })?;
             self.catalog.exchange(&self.access.vhost, exchange)?;
+            if self.catalog.queue_named(&self.access.vhost, queue).is_err() {
+                self.catalog.check_room_for_binding(&self.access.vhost, exchange)?;
+            }
         }
         self.access.check(self.catalog, Verb::Read, &resource)
     }

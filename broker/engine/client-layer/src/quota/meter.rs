@@ -126,7 +126,7 @@ impl Meter {
         }
         let mut longest =
             (Quota::STORED_BYTES, if adds_data && self.room() == Some(0) { UPDATE_INTERVAL } else { Duration::ZERO });
-        for (rate, (name, limit)) in self.rates.iter().zip(quota.named()) {
+        for (rate, (name, limit)) in self.rates.iter().zip(quota.for_publishers()) {
             if limit == Some(0) {
                 return exceeded(name, None);
             }

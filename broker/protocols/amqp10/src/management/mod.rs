@@ -135,7 +135,8 @@ impl Management {
                 Refusal::Reserved(_)
                 | Refusal::DefaultExchange
                 | Refusal::SystemExchange(_)
-                | Refusal::QueueLimit { .. } => 403,
+                | Refusal::QueueLimit { .. }
+                | Refusal::Limit(_) => 403,
                 _ => 400,
             },
             ChannelError::QueueDeleted(_) => 404,

@@ -14,6 +14,8 @@ import { edit } from './vhosts.js';
 const LIMITS = [
   ['max-connections', 'Max connections'],
   ['max-queues', 'Max queues'],
+  ['max-exchanges', 'Max exchanges'],
+  ['max-bindings', 'Max bindings'],
   ...RATE_LIMITS,
   ['max-stored-bytes', 'Max stored bytes'],
 ];

@@ -24,6 +24,8 @@ pub(crate) const PUT: &[Field] = &[required("value", Kind::Any, "a number; a neg
 pub(crate) const PUT_VHOST: &[Field] = &[
     optional("max-connections", Kind::Number, "client connections across all nodes"),
     optional("max-queues", Kind::Number, "queues"),
+    optional(Quota::EXCHANGES, Kind::Number, "exchanges, not counting the predeclared ones"),
+    optional(Quota::BINDINGS, Kind::Number, "bindings"),
     optional(Quota::PUBLISH_RATE, Kind::Number, "published messages per second across all nodes"),
     optional(Quota::PUBLISH_BYTE_RATE, Kind::Number, "published bytes per second across all nodes"),
     optional(Quota::STORED_BYTES, Kind::Number, "bytes in one replica of each queue"),
