@@ -8,6 +8,7 @@
 //! - `ports.rs`: what the coordinator needs from its node; `records.rs`: the table in the coordinator stream
 //! - `active.rs`: one task per group with members; `groups.rs`: requests of members; `offsets.rs`: their offsets
 //! - `transaction/mod.rs`: requests of producers, and the completion of decided transactions
+//! - `staging.rs`: which transactions hold offsets of a group
 //! - `sweeper.rs`: takeovers, timeouts and retention; `limits.rs`: their values
 
 mod active;
@@ -17,6 +18,7 @@ pub mod limits;
 mod offsets;
 pub mod ports;
 mod records;
+mod staging;
 mod sweeper;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
@@ -39,6 +41,7 @@ const MAX_CONCURRENCY: usize = 256;
 pub struct Coordinator {
     cluster: Arc<dyn ports::Cluster>,
     active: Arc<active::Mailboxes>,
+    staging: Arc<staging::Indexes>,
     started: Instant,
 }
 
@@ -46,7 +49,7 @@ impl Coordinator {
     /// Creates the coordinator. The node must also spawn [`Coordinator::run`].
     #[must_use]
     pub fn new(cluster: Arc<dyn ports::Cluster>) -> Self {
-        Self { cluster, active: Arc::default(), started: Instant::now() }
+        Self { cluster, active: Arc::default(), staging: Arc::default(), started: Instant::now() }
     }
 
     /// The monotonic time of groups, in milliseconds.

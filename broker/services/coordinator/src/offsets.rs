@@ -12,7 +12,8 @@ use warren_replication::types::QueueId;
 
 use crate::group::{Caller, Group};
 use crate::ports::Position;
-use crate::transaction::Producer;
+use crate::records::Records;
+use crate::transaction::{Producer, Transaction};
 use crate::{Coordinator, GroupHandle, concurrently};
 
 /// How often a write is attempted while other clients change the same position.
@@ -71,15 +72,28 @@ impl GroupHandle<'_> {
     /// Reads the group's offsets, with `UNSTABLE_OFFSET_COMMIT` for those that an unfinished transaction may change.
     ///
     /// # Errors
-    /// The coordinator stream is unavailable.
+    /// The coordinator stream is unavailable, or this node has just ceased to be the coordinator.
     pub async fn fetch_stable_offsets(self, streams: &[QueueId]) -> Result<Results<Option<Position>>, ErrorCode> {
         // Read first: a transaction lists its offsets until it has written them.
-        let transactions = self.coordinator.transactions(self.vhost).await?;
-        let staged = transactions.iter().filter_map(|(_, transaction)| transaction.offsets.get(self.id));
+        let transactions = self.staging_transactions().await?;
+        let staged = transactions.iter().filter_map(|transaction| transaction.offsets.get(self.id));
         let unstable: BTreeSet<&QueueId> = staged.flat_map(BTreeMap::keys).collect();
         let found = streams.iter().zip(self.fetch_offsets(streams).await);
         let error = ErrorCode::UNSTABLE_OFFSET_COMMIT;
         Ok(found.map(|(stream, found)| if unstable.contains(stream) { Err(error) } else { found }).collect())
+    }
+
+    /// The transactions that may hold offsets of this group. Only the coordinator can avoid reading all of them.
+    async fn staging_transactions(self) -> Result<Vec<Transaction>, ErrorCode> {
+        let Some(index) = self.coordinator.staging_index(self.vhost) else {
+            return Ok(self.coordinator.transactions(self.vhost).await?.into_iter().map(|(_, state)| state).collect());
+        };
+        let records = Records { cluster: &*self.coordinator.cluster, stream: index.term.stream };
+        let ids = index.candidates(records, self.id).await?;
+        let reads = concurrently(ids.iter().map(|id| records.read::<Transaction>(id)).collect());
+        let (found, confirmed) = tokio::join!(reads, self.coordinator.confirm_index(self.vhost, &index));
+        confirmed?;
+        found.into_iter().filter_map(Result::transpose).map(|stored| Ok(stored?.state)).collect()
     }
 
     /// Commits offsets.
@@ -167,12 +181,14 @@ impl GroupHandle<'_> {
         let check = move |group: &Group| group.check_commit(&caller, true);
         let first_check = check.clone();
         self.call(move |active| first_check(&active.group)).await?;
+        let index = self.coordinator.staging_index(self.vhost).ok_or(ErrorCode::NOT_COORDINATOR)?;
         self.coordinator
             .transaction(self.vhost, transactional_id)
             .as_coordinator()?
             .add_offsets(producer, self.id, offsets)
             .await?;
+        index.insert(self.id, transactional_id);
         // If the member is still current, the next owner of its partitions will find the pending offsets and wait.
-        self.check(check).await
+        tokio::try_join!(self.check(check), self.coordinator.confirm_index(self.vhost, &index)).map(drop)
     }
 }

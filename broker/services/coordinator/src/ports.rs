@@ -86,6 +86,14 @@ pub trait Cluster: Send + Sync + 'static {
     /// The current term, if this node leads the virtual host's coordinator stream and holds a lease.
     fn term(&self, vhost: &str) -> Option<Term>;
 
+    /// Whether no successor of the term had begun when this was called. Unlike [`Self::term`], it does not rely on a lease.
+    fn confirm_term<'a>(&'a self, vhost: &'a str, term: Term) -> BoxFuture<'a, Result<bool, Failure>> {
+        // A node sends requests to the leader in its own catalog. If the catalog still has this term after the answer,
+        // this node's leader gave the answer, which its mirrors allow only while it has no successor.
+        let read = self.position(term.stream, Bytes::from_static(b"?"));
+        Box::pin(async move { read.await.map(|_| self.term(vhost) == Some(term)) })
+    }
+
     /// The names of all virtual hosts.
     fn vhosts(&self) -> Vec<String>;
 

@@ -1,6 +1,8 @@
 //! The table in a coordinator stream. A record is a named position: the name is a kind and an ID, the metadata is the
 //! encoded state, and the offset is a version. Versions are random, so they do not repeat after a deletion.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,6 +45,9 @@ pub(crate) struct Stored<T> {
     /// When it was written, in milliseconds since 1970.
     pub(crate) time: u64,
 }
+
+/// A summary of each record of one kind, by ID.
+pub(crate) type Summaries<S> = HashMap<String, Stored<Option<S>>>;
 
 /// The table of one virtual host.
 #[derive(Clone, Copy)]
@@ -104,6 +109,26 @@ impl Records<'_> {
             tokio::task::consume_budget().await;
         }
         Ok(records)
+    }
+
+    /// Brings summaries up to date. Only records that have changed are decoded. An unreadable record has no summary.
+    pub(crate) async fn summarize<T: Record, S>(
+        self,
+        summaries: &mut Summaries<S>,
+        summarize: impl Fn(&T) -> S,
+    ) -> Result<(), ErrorCode> {
+        let all = self.cluster.positions(self.stream, name_of::<T>("")).await.map_err(unavailable)?;
+        let mut previous = std::mem::replace(summaries, HashMap::with_capacity(all.len()));
+        for (name, position) in &all {
+            let Some(id) = id_of::<T>(name) else { continue };
+            let unchanged = previous.remove_entry(id).filter(|(_, known)| known.version == position.offset);
+            summaries.extend([unchanged.unwrap_or_else(|| {
+                let state = self.stored(id, position).ok().map(|stored| summarize(&stored.state));
+                (id.to_owned(), Stored { state, version: position.offset, time: position.time })
+            })]);
+            tokio::task::consume_budget().await;
+        }
+        Ok(())
     }
 
     /// Replaces the record of the `expected` version, or creates one. Returns the new version, or `None` if the

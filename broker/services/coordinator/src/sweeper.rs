@@ -12,7 +12,7 @@ use warren_replication::types::QueueId;
 use crate::group::Group;
 use crate::limits::{EMPTY_GROUP_RETENTION, TRANSACTIONAL_ID_RETENTION};
 use crate::ports::{OpenTransaction, Term};
-use crate::records::{Records, Stored};
+use crate::records::{Records, Stored, Summaries};
 use crate::transaction::{Phase, Transaction};
 use crate::{Coordinator, concurrently};
 
@@ -22,6 +22,21 @@ const TERM_INTERVAL: Duration = Duration::from_millis(500);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a node looks for orphaned transactions in the streams that it leads.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The part of a transaction that decides when the sweeper acts.
+struct Progress {
+    phase: Phase,
+    deadline: Option<u64>,
+    /// The groups whose offsets it holds.
+    groups: HashSet<String>,
+}
+
+impl Progress {
+    fn of(transaction: &Transaction) -> Self {
+        let groups = transaction.offsets.keys().cloned().collect();
+        Self { phase: transaction.phase, deadline: transaction.deadline(), groups }
+    }
+}
 
 impl Coordinator {
     /// Runs until the future is dropped.
@@ -33,6 +48,7 @@ impl Coordinator {
             for (_, (_, task)) in sweepers.extract_if(|vhost, (term, _)| self.cluster.term(vhost) != Some(*term)) {
                 task.abort();
             }
+            self.staging.lock().retain(|vhost, index| self.cluster.term(vhost) == Some(index.term));
             while tasks.try_join_next().is_some() {}
             for vhost in self.cluster.vhosts() {
                 if let Some(term) = self.cluster.term(&vhost).filter(|_| !sweepers.contains_key(&vhost)) {
@@ -46,8 +62,12 @@ impl Coordinator {
 
     async fn sweep(self, vhost: String, term: Term) {
         let records = Records { cluster: &*self.cluster, stream: term.stream };
+        let (mut groups, mut transactions) = (Summaries::new(), Summaries::new());
         loop {
-            let results = tokio::join!(self.sweep_groups(&vhost, records), self.sweep_transactions(&vhost, records));
+            let results = tokio::join!(
+                self.sweep_groups(&vhost, records, &mut groups),
+                self.sweep_transactions(&vhost, records, &mut transactions)
+            );
             if let Err(error) = results.0.and(results.1) {
                 tracing::debug!(vhost, ?error, "a sweep of the Kafka coordinator failed; retrying");
             }
@@ -55,34 +75,56 @@ impl Coordinator {
         }
     }
 
-    async fn sweep_groups(&self, vhost: &str, records: Records<'_>) -> Result<(), ErrorCode> {
-        for (id, stored) in records.list::<Group>().await? {
-            if !stored.state.is_empty() {
+    async fn sweep_groups(
+        &self,
+        vhost: &str,
+        records: Records<'_>,
+        is_empty: &mut Summaries<bool>,
+    ) -> Result<(), ErrorCode> {
+        records.summarize(is_empty, Group::is_empty).await?;
+        for (id, stored) in is_empty {
+            match stored.state {
                 // Members that never contact this coordinator must expire too.
-                self.activate(vhost, &id, None)?;
-            } else if self.cluster.now().saturating_sub(stored.time) > EMPTY_GROUP_RETENTION {
-                records.delete::<Group>(&id, stored.version).await?;
+                Some(false) => self.activate(vhost, id, None)?,
+                Some(true) if self.cluster.now().saturating_sub(stored.time) > EMPTY_GROUP_RETENTION => {
+                    records.delete::<Group>(id, stored.version).await?;
+                }
+                _ => {}
             }
         }
         Ok(())
     }
 
-    async fn sweep_transactions(&self, vhost: &str, records: Records<'_>) -> Result<(), ErrorCode> {
-        let (all, now) = (records.list::<Transaction>().await?, self.cluster.now());
-        let sweep = |(id, Stored { state, version, time }): (String, Stored<Transaction>)| async move {
-            match state.phase {
-                Phase::Ongoing if state.is_overdue(now) => {
+    async fn sweep_transactions(
+        &self,
+        vhost: &str,
+        records: Records<'_>,
+        all: &mut Summaries<Progress>,
+    ) -> Result<(), ErrorCode> {
+        let index = self.staging_index(vhost).ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let insertions = index.insertions();
+        records.summarize(all, Progress::of).await?;
+        index.prune(insertions, |id, group| {
+            all.get(id).is_some_and(|it| it.state.as_ref().is_none_or(|state| state.groups.contains(group)))
+        });
+        let now = self.cluster.now();
+        let (mut unsettled, mut expired) = (Vec::new(), Vec::new());
+        for (id, Stored { state, version, time }) in all.iter() {
+            let Some(Progress { phase, deadline, .. }) = *state else { continue };
+            match phase {
+                Phase::Ongoing if deadline.is_some_and(|deadline| now > deadline) => {
                     tracing::info!(vhost, transactional_id = id, "aborting a Kafka transaction that has timed out");
-                    self.transaction(vhost, &id).settle().await
+                    unsettled.push(self.transaction(vhost, id).settle());
                 }
-                Phase::Ending { .. } => self.transaction(vhost, &id).settle().await,
-                Phase::Empty | Phase::Ended { .. } if now.saturating_sub(time) > TRANSACTIONAL_ID_RETENTION => {
-                    records.delete::<Transaction>(&id, version).await.map(drop)
+                Phase::Ending { .. } => unsettled.push(self.transaction(vhost, id).settle()),
+                Phase::Empty | Phase::Ended { .. } if now.saturating_sub(*time) > TRANSACTIONAL_ID_RETENTION => {
+                    expired.push(records.delete::<Transaction>(id, *version));
                 }
-                _ => Ok(()),
+                _ => {}
             }
-        };
-        concurrently(all.into_iter().map(sweep).collect()).await.into_iter().collect()
+        }
+        let (settled, deleted) = tokio::join!(concurrently(unsettled), concurrently(expired));
+        settled.into_iter().chain(deleted.into_iter().map(|result| result.map(drop))).collect()
     }
 
     /// Aborts transactions that no record lists, and that would block readers forever. They come from a backup or
@@ -93,9 +135,7 @@ impl Coordinator {
             sleep(ORPHAN_INTERVAL).await;
             let mut unknown = HashSet::new();
             for vhost in self.cluster.vhosts() {
-                let streams = self.cluster.led_streams(&vhost).into_iter();
-                let found = concurrently(streams.map(|stream| self.unknown_in(&vhost, stream)).collect()).await;
-                unknown.extend(found.into_iter().flatten().flatten());
+                unknown.extend(self.unlisted_transactions(&vhost).await.unwrap_or_default());
             }
             for (stream, OpenTransaction { producer, .. }) in unknown.intersection(&suspects) {
                 tracing::warn!(%stream, producer = producer.id, "aborting a Kafka transaction without a coordinator");
@@ -106,11 +146,18 @@ impl Coordinator {
         }
     }
 
-    async fn unknown_in(&self, vhost: &str, stream: QueueId) -> Result<Vec<(QueueId, OpenTransaction)>, ErrorCode> {
-        let open = self.cluster.open_transactions(stream).await?;
+    /// The open transactions in the streams that this node leads, if no record lists them. Streams that are
+    /// unavailable are skipped.
+    async fn unlisted_transactions(&self, vhost: &str) -> Result<Vec<(QueueId, OpenTransaction)>, ErrorCode> {
+        let streams = self.cluster.led_streams(vhost);
+        let found = concurrently(streams.iter().map(|stream| self.cluster.open_transactions(*stream)).collect()).await;
+        let in_stream =
+            |(stream, open): (QueueId, Result<Vec<_>, _>)| open.into_iter().flatten().map(move |it| (stream, it));
+        let mut open: Vec<(QueueId, OpenTransaction)> = streams.into_iter().zip(found).flat_map(in_stream).collect();
         // Read second: a transaction is in its record before it is in any stream.
         let known = if open.is_empty() { Vec::new() } else { self.transactions(vhost).await? };
-        let is_unknown = |open: &OpenTransaction| !known.iter().any(|(_, state)| state.accounts_for(open.producer.id));
-        Ok(open.into_iter().filter(is_unknown).map(|open| (stream, open)).collect())
+        let listed: HashSet<i64> = known.iter().flat_map(|(_, state)| state.unfinished_producers()).collect();
+        open.retain(|(_, open)| !listed.contains(&open.producer.id));
+        Ok(open)
     }
 }

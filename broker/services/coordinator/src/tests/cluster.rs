@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -52,10 +53,12 @@ pub(super) struct World {
     pub(super) faults: f64,
     /// How long conditional writes to streams other than the table take.
     pub(super) offset_delay: Duration,
-    /// The nodes that believe to be the coordinator.
+    /// The nodes that believe to be the coordinator. The last one is right.
     pub(super) coordinators: Vec<u64>,
     /// The reports of unreadable records.
     pub(super) unreadable: Vec<String>,
+    /// How often all transactional IDs or groups were listed.
+    pub(super) listings: usize,
     started: Instant,
 }
 
@@ -74,6 +77,7 @@ pub(super) fn start(seed: u64) -> (Node, [Coordinator; 2]) {
         offset_delay: Duration::ZERO,
         coordinators: vec![0],
         unreadable: Vec::new(),
+        listings: 0,
         started: Instant::now(),
     }));
     let coordinators = [0, 1].map(|number| Coordinator::new(Arc::new(Node { number, world: world.clone() })));
@@ -128,6 +132,11 @@ impl Cluster for Node {
         self.world.lock().coordinators.contains(&self.number).then_some(Term { stream: TABLE, epoch: Epoch(1) })
     }
 
+    fn confirm_term<'a>(&'a self, _: &'a str, _: Term) -> BoxFuture<'a, Result<bool, Failure>> {
+        let read = self.position(TABLE, Bytes::new());
+        Box::pin(async move { read.await.map(|_| self.world.lock().coordinators.last() == Some(&self.number)) })
+    }
+
     fn vhosts(&self) -> Vec<String> {
         vec!["/".into()]
     }
@@ -141,6 +150,7 @@ impl Cluster for Node {
     }
 
     fn positions(&self, stream: QueueId, prefix: Bytes) -> Pending<Vec<(Bytes, Position)>> {
+        self.world.lock().listings += 1;
         self.request(stream, Duration::ZERO, move |stream| {
             Ok(stream.positions.clone().into_iter().filter(|(name, _)| name.starts_with(&prefix)).collect())
         })

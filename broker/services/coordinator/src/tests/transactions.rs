@@ -86,6 +86,34 @@ async fn a_deposed_coordinator_does_not_end_the_next_transaction_of_the_same_epo
     assert_eq!(current.describe().await.unwrap().unwrap().state(), "Ongoing");
 }
 
+#[tokio::test(start_paused = true)]
+async fn stable_offsets_are_fetched_without_listing_the_table_and_across_a_failover() {
+    let (node, [first, second]) = start(0);
+    let offsets = [(STREAMS[0], Position { offset: 5, ..Position::default() })];
+    let fetch = async |at: &Coordinator, group| {
+        let found = at.group("/", group).fetch_stable_offsets(&STREAMS[..1]).await?.remove(0)?;
+        Ok(found.map(|position| position.offset))
+    };
+    assert_eq!(fetch(&first, "g").await, Ok(None));
+    let producer = first.transaction("/", "t").init(None, 900_000).await.unwrap();
+    first.group("/", "g").stage_offsets(caller("", -1), ("t", producer), &offsets).await.unwrap();
+    let listings = node.world.lock().listings;
+    assert_eq!(fetch(&first, "g").await, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+    assert_eq!(fetch(&first, "other").await, Ok(None));
+    assert_eq!(node.world.lock().listings, listings);
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(fetch(&first, "g").await, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT), "after sweeps");
+
+    // The first node does not know yet that it has a successor.
+    node.world.lock().coordinators = vec![0, 1];
+    assert_eq!(fetch(&second, "g").await, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+    let staged = first.group("/", "other").stage_offsets(caller("", -1), ("t", producer), &offsets).await;
+    assert_eq!(staged, Err(ErrorCode::NOT_COORDINATOR));
+    assert_eq!(fetch(&first, "third").await, Err(ErrorCode::NOT_COORDINATOR));
+    second.transaction("/", "t").end(producer, true, true).await.unwrap();
+    assert_eq!(fetch(&second, "g").await, Ok(Some(5)));
+}
+
 /// Repeats a request on random nodes while its outcome is unknown. The client crashes now and then.
 async fn retry<'a, T, F: Future<Output = Result<T, ErrorCode>>>(
     (node, coordinators): (&Node, &'a [Coordinator; 2]),

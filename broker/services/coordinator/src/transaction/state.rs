@@ -166,13 +166,14 @@ impl Transaction {
 
     /// Aborts the open transaction if it has timed out, and fences its epoch.
     pub(crate) fn expire(&mut self, now: u64, spare_id: i64) {
-        if self.phase == Phase::Ongoing && self.is_overdue(now) {
+        if self.phase == Phase::Ongoing && self.deadline().is_some_and(|deadline| now > deadline) {
             self.phase = Phase::Ending { commit: false, marker: self.bump(spare_id) };
         }
     }
 
-    pub(crate) fn is_overdue(&self, now: u64) -> bool {
-        self.started.is_some_and(|started| now.saturating_sub(started) > u64::from(self.timeout.unsigned_abs()))
+    /// The time after which the unfinished transaction has timed out.
+    pub(crate) fn deadline(&self) -> Option<u64> {
+        Some(self.started?.saturating_add(self.timeout.unsigned_abs().into()))
     }
 
     /// Records that all markers and offsets are written.
@@ -184,9 +185,10 @@ impl Transaction {
         }
     }
 
-    /// Whether streams may have an unfinished transaction of this producer ID.
-    pub(crate) const fn accounts_for(&self, id: i64) -> bool {
-        self.producer.id == id || matches!(self.phase, Phase::Ending { marker, .. } if marker.id == id)
+    /// The producer IDs of which streams may have an unfinished transaction.
+    pub(crate) fn unfinished_producers(&self) -> impl Iterator<Item = i64> + use<> {
+        let ending = if let Phase::Ending { marker, .. } = self.phase { Some(marker.id) } else { None };
+        ending.into_iter().chain([self.producer.id])
     }
 
     fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
