@@ -84,6 +84,21 @@ class Guards(unittest.TestCase):
         self.one.warren("vhost", "limit", "clear", "small")
         eventually("let in", lambda: not refused())
 
+    def test_exchanges_and_bindings_are_limited_across_nodes(self):
+        self.one.warren("vhost", "add", "narrow")
+        self.one.warren("permissions", "set", "guest", "--vhost", "narrow")
+        self.one.warren("vhost", "limit", "set", "narrow", '{"max-exchanges": 1, "max-bindings": 1}')
+        for node in (self.one, self.two):
+            connection = self.connect(node, virtual_host="narrow")
+            channel = connection.channel()
+            channel.exchange_declare("x")
+            channel.queue_declare("q", durable=True)
+            channel.queue_bind("q", "x", "a")
+            with self.assertRaisesRegex(ChannelClosedByBroker, r"exchange limit in vhost 'narrow' \(1\) is reached"):
+                channel.exchange_declare("y")
+            with self.assertRaisesRegex(ChannelClosedByBroker, r"binding limit \(1\) is reached"):
+                connection.channel().queue_bind("q", "amq.direct", "b")
+
     def test_a_changed_permission_counts_at_once_and_a_deleted_user_has_to_go(self):
         self.one.warren("user", "add", "bob", "bob")
         self.one.warren("permissions", "set", "bob")
