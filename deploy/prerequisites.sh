@@ -1,17 +1,64 @@
 #!/bin/bash
-# Installs the Debian packages that Warren needs, only those that are missing,
-# and says which. Usage: prerequisites.sh build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deny|deb|packages|ctl-tools|rabbitmq
+# Installs the missing Debian packages of some groups, which are listed below. Usage: prerequisites.sh [GROUP...]
+# If another process holds one of apt's locks, it waits up to APT_LOCK_TIMEOUT=600 seconds.
 set -euo pipefail
 
-what=${1:-build}
+(($#)) || set -- build
+timeout=${APT_LOCK_TIMEOUT:-600}
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/warren/bin
 missing=()
+missing_tools=()
+root=()
 
-# need COMMAND PACKAGE: the package, if the command is not there.
+# need COMMAND PACKAGE: installs the package if the command is missing.
 need() {
     command -v "$1" >/dev/null 2>&1 || missing+=("$2")
 }
 
-case $what in
+# need_tool COMMAND PACKAGE...: extracts a missing command from the first package that exists. Installing it would start a server.
+need_tool() {
+    command -v "$1" >/dev/null 2>&1 || [[ -x $tools/$1 ]] || missing_tools+=("$*")
+}
+
+# Runs apt-get, and retries while a lock is held. Apt's own timeout covers dpkg's locks, but not those of the lists and archives.
+apt_get() {
+    local deadline=$((SECONDS + timeout)) errors lock reported=
+    until errors=$(LC_ALL=C DEBIAN_FRONTEND=noninteractive "${root[@]}" apt-get -qq "$@" 2>&1 >/dev/null); do
+        if ! lock=$(grep -m 1 -o 'Could not get lock.*' <<<"$errors"); then
+            echo "$errors" >&2
+            return 1
+        elif ((SECONDS >= deadline)); then
+            echo "apt is still locked after $timeout s; APT_LOCK_TIMEOUT sets the limit. $lock" >&2
+            return 1
+        fi
+        [[ $reported ]] || echo "waiting up to $timeout s for apt. $lock" >&2
+        reported=yes
+        sleep 1
+    done
+    [[ -z $errors ]] || echo "$errors" >&2
+}
+
+# extract COMMAND PACKAGE...
+extract() (
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    # Apt downloads as an unprivileged user.
+    chmod 777 "$work"
+    cd "$work"
+    for package in "${@:2}"; do
+        ! apt-cache show "$package" 2>/dev/null | grep '^Version:' >/dev/null || break
+    done
+    echo "extracting $1 from Debian's package $package"
+    apt-get download -qq "$package"
+    dpkg-deb --extract ./*.deb package
+    install -D "package/usr/bin/$1" "$tools/$1.$$"
+    mv "$tools/$1.$$" "$tools/$1"
+)
+
+for group; do case $group in
+runner)
+    need python3 python3
+    ;;
 build)
     need make make
     need g++ g++
@@ -118,19 +165,25 @@ ctl-tools)
 rabbitmq)
     [[ -x /usr/sbin/rabbitmq-server || -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || missing+=(rabbitmq-server)
     ;;
+promtool)
+    need_tool promtool promtool prometheus
+    ;;
+rabbitmqadmin)
+    need_tool rabbitmqadmin rabbitmq-server
+    ;;
 *)
-    echo "usage: $0 build|python|proton|ldap|rust|clients|java|kafka|mqtt|drills|delivery|manual|page|deny|deb|packages|ctl-tools|rabbitmq" >&2
+    echo "$0: unknown group $group" >&2
     exit 2
     ;;
-esac
+esac done
 
 if ((${#missing[@]})); then
+    mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sort -u)
     echo "installing from Debian: ${missing[*]}"
     if ! command -v apt-get >/dev/null 2>&1; then
         echo "this is no Debian machine: please install ${missing[*]} (or what they are called here)" >&2
         exit 1
     fi
-    root=()
     if ((EUID != 0)); then
         command -v sudo >/dev/null 2>&1 || {
             echo "please run as root: apt-get install ${missing[*]}" >&2
@@ -139,19 +192,26 @@ if ((${#missing[@]})); then
         root=(sudo)
     fi
     # The tests run their own slapd. This file keeps the package's service from starting.
-    if [[ $what == ldap ]]; then
+    if [[ " ${missing[*]} " == *" slapd "* ]]; then
         "${root[@]}" install -D -m 644 /dev/null /etc/ldap/noslapd
     fi
-    export DEBIAN_FRONTEND=noninteractive
-    "${root[@]}" apt-get update -qq
-    "${root[@]}" apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    apt_get update
+    apt_get install -y --no-install-recommends "${missing[@]}"
     # The tests run their own Mosquitto too, and the package's service would occupy port 1883.
     if [[ " ${missing[*]} " == *" mosquitto "* && -d /run/systemd/system ]]; then
         "${root[@]}" systemctl disable --now mosquitto
     fi
 fi
 
-if [[ $what == build ]] && ! command -v cargo >/dev/null 2>&1; then
+if ((${#missing_tools[@]} && !${#missing[@]} && EUID == 0)); then
+    apt_get update
+fi
+for tool in "${missing_tools[@]}"; do
+    # shellcheck disable=SC2086
+    extract $tool
+done
+
+if [[ " $* " == *" build "* ]] && ! command -v cargo >/dev/null 2>&1; then
     echo "there is no Rust toolchain: see https://rustup.rs, then try again" >&2
     exit 1
 fi

@@ -5,7 +5,6 @@
 # `mvn deploy` has filled.
 set -euo pipefail
 cd "$(dirname "$0")"
-source ../../tests/on_a_cluster.sh
 
 page=$PWD/../../docs/spring.md
 boot=$(sed -n 's/.*<spring-boot-3.version>\(.*\)<.*/\1/p' pom.xml)
@@ -16,7 +15,12 @@ block() {
 }
 
 repository=$(realpath "$2")
-start "$(realpath "$1")"
+warren=$(realpath "$1")
+data=$(mktemp -d "${TMPDIR:-/tmp}/warren.XXXXXX")
+trap '(($? == 0)) || tail -n 40 "$data"/node-*/log || true; "$warren" cluster down --data "$data" >/dev/null || true; rm -rf "$data"' EXIT
+trap 'exit 130' INT TERM
+"$warren" cluster up --data "$data" --amqp-port 0 --http-port 0 --detach >/dev/null
+address=$(sed -n '/^\[amqp\]/,/^\[/s/^listen = "\(.*\)"/\1/p' "$data/node-2/config.toml")
 application=$data/application
 mkdir -p "$application"/src/main/{java,resources}
 
@@ -65,7 +69,7 @@ cd "$application"
 options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 MAVEN_OPTS="${options[*]} ${MAVEN_OPTS:-}" mvn --batch-mode --quiet package
 touch said
-java "${options[@]}" -jar target/new-1.jar --spring.rabbitmq.addresses="$(uri 2)" \
+java "${options[@]}" -jar target/new-1.jar --spring.rabbitmq.addresses="amqp://guest:guest@$address" \
     --spring.datasource.url="jdbc:sqlite:$data/shop.db?busy_timeout=10000" >said 2>&1 &
 process=$!
 for ((tries = 0; tries < 600; tries++)); do

@@ -5,7 +5,7 @@ import struct
 import urllib.parse
 
 import pika
-from wire import (
+from tests.amqp10.wire import (
     AMQP_HEADER,
     Closed,
     Described,

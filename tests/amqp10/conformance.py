@@ -6,9 +6,10 @@
 
 import sys
 
-from cases import CASES
-from harness import Broker, Cluster
-from observations import main
+from tests.amqp10.cases import CASES
+from tests.amqp10.harness import Broker
+from tests.support.cluster import Cluster
+from tests.support.observations import main
 
 if __name__ == "__main__":
-    sys.exit(main(__file__, CASES, Cluster, Broker.of, lambda amqp, http: Broker([amqp], f"http://127.0.0.1:{http}")))
+    sys.exit(main(__file__, CASES, Cluster, Broker.of, lambda amqp, http: Broker([amqp], http)))

@@ -10,16 +10,16 @@ has sent, how many were accepted, and how many different ones it has received.
 import contextlib
 import functools
 import hashlib
-import os
 import pathlib
 import shutil
 import subprocess
 import sys
 
-from harness import Broker, Cluster, eventually, in_sync, websocket_port
+from tests.amqp10.harness import Broker
+from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.jars import CACHE, JVM, download
 
 CLIENTS = pathlib.Path(__file__).parent / "clients"
-JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 COUNT = 300
 
 
@@ -27,10 +27,10 @@ COUNT = 300
 def built(name, *command):
     """Runs a command in a copy of a client's directory, which is cached."""
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted((CLIENTS / name).iterdir()))).hexdigest()[:12]
-    cache = pathlib.Path(os.environ.get("XDG_CACHE_HOME", pathlib.Path.home() / ".cache")) / "warren" / f"amqp10-{name}-{digest}"
+    cache = CACHE / f"amqp10-{name}-{digest}"
     if not (cache / "complete").exists():
         shutil.copytree(CLIENTS / name, cache, dirs_exist_ok=True)
-        subprocess.run(command, cwd=cache, check=True, env=os.environ | {"MAVEN_OPTS": " ".join(JVM)})
+        subprocess.run(command, cwd=cache, check=True)
         (cache / "complete").touch()
     return cache
 
@@ -45,20 +45,19 @@ def command(client):
         case "go":
             return [built("go", "go", "build", "-mod=mod", "-o", "load") / "load"]
         case "java":
-            directory = built("java", "mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=jars")
-            return ["java", *JVM, "-cp", f"{directory}/jars/*", directory / "Load.java"]
+            return ["java", *JVM, "-cp", download(CLIENTS / "java/pom.xml"), CLIENTS / "java/Load.java"]
     sys.exit(__doc__)
 
 
 def address(client, leader, survivor):
     if client == "rhea-websocket":
-        return f"ws://127.0.0.1:{websocket_port(survivor)}/ws"
+        return f"ws://127.0.0.1:{survivor.listener('http/web-amqp')}/ws"
     return f"{leader.port},{survivor.port}" if client == "java-recovery" else str(survivor.port)
 
 
 def main(clients):
     commands = {client: command(client) for client in clients}
-    with Cluster(None, 3, None, 'web-amqp.listen="127.0.0.1:0"') as cluster, contextlib.ExitStack() as stack:
+    with Cluster('web-amqp.listen="127.0.0.1:0"') as cluster, contextlib.ExitStack() as stack:
         (leader, *survivors), broker, processes = cluster.nodes, Broker.of(cluster), {}
         stack.callback(broker.close)
         for client in clients:

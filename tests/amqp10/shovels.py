@@ -1,18 +1,14 @@
 """Shovels with AMQP 1.0 ends between three nodes of Warren and another broker, which is Warren or Artemis."""
 
 import contextlib
-import pathlib
-import sys
 import unittest
 import urllib.error
 
 import pika
-from harness import Broker, Cluster, eventually, in_sync
-from wire import Client, Symbol, message
-
-sys.path.append(str(pathlib.Path(__file__).parent.parent / "versus"))
-
-from artemis import artemis
+from tests.amqp10.harness import Broker
+from tests.amqp10.wire import Client, Symbol, message
+from tests.support.artemis import artemis
+from tests.support.cluster import Cluster, eventually, in_sync
 
 HERE, BATCH = "amqp://", 100
 
@@ -127,7 +123,7 @@ class WithWarren(WithAnyBroker, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.remote = Broker.of(cls.enterClassContext(Cluster(None, 1)))
+        cls.remote = Broker.of(cls.enterClassContext(Cluster(nodes=1)))
         [cls.port] = cls.remote.ports
 
     def far_queue(self, name, **arguments):

@@ -6,7 +6,8 @@ import subprocess
 import unittest
 import urllib.parse
 
-from harness import WARREN, Broker, Cluster, eventually, listener_port
+from tests.amqp10.harness import Broker
+from tests.support.cluster import WARREN, Cluster, eventually
 
 # The first load exceeds the credit of both links.
 LOADS = [(3000, "--size 100 --window 5000 --prefetch 50"), (200, "--window 0 --no-ack"), (5, "--size 300000")]
@@ -14,11 +15,10 @@ LOADS = [(3000, "--size 100 --window 5000 --prefetch 50"), (200, "--window 0 --n
 
 class Bench(unittest.TestCase):
     def test_each_message_is_confirmed_and_delivered(self):
-        with Cluster(None, 1, None, 'stomp.listen="127.0.0.1:0"') as cluster:
+        with Cluster('stomp.listen="127.0.0.1:0"', nodes=1) as cluster:
             node = cluster.nodes[0]
-            stomp = lambda: [it["port"] for it in node.get("/api/overview")["listeners"] if it["protocol"] == "stomp"]
             amqp = f"amqp://127.0.0.1:{node.port}"
-            uris = {"amqp10": amqp, "stomp": f"stomp://127.0.0.1:{eventually('listening', stomp)[0]}"}
+            uris = {"amqp10": amqp, "stomp": f"stomp://127.0.0.1:{node.listener('stomp')}"}
             for (protocol, uri), (count, options) in itertools.product(uris.items(), LOADS):
                 with self.subTest(protocol=protocol, options=options):
                     report = json.loads(subprocess.check_output([
@@ -28,9 +28,9 @@ class Bench(unittest.TestCase):
                     eventually("acknowledged", lambda: node.queue("bench-0")["messages"] == 0)
 
     def test_mqtt_loads_a_fan_out_and_a_fleet_that_reconnects(self):
-        with Cluster(None, 1, None, 'mqtt.listen="127.0.0.1:0"') as cluster:
+        with Cluster('mqtt.listen="127.0.0.1:0"', nodes=1) as cluster:
             node = cluster.nodes[0]
-            bench = [WARREN, "bench", "--protocol", "mqtt", "--uri", f"mqtt://127.0.0.1:{listener_port(node, 'mqtt')}"]
+            bench = [WARREN, "bench", "--protocol", "mqtt", "--uri", f"mqtt://127.0.0.1:{node.listener('mqtt')}"]
             run = lambda options: json.loads(subprocess.check_output([*bench, "--json", *options.split()]))
             for number, (count, options) in enumerate([*LOADS, (100, "--consumers 2")]):
                 report = run(f"--queue-prefix load{number} --messages {count} {options}")

@@ -4,9 +4,10 @@ import tempfile
 import time
 import unittest
 
-from cases import bodies, declare, take
-from harness import Broker, Cluster, eventually
-from wire import Described, Raw, long, message, symbolic, symbols, timestamp
+from tests.amqp10.cases import bodies, declare, take
+from tests.amqp10.harness import Broker
+from tests.amqp10.wire import Described, Raw, long, message, symbolic, symbols, timestamp
+from tests.support.cluster import Cluster, eventually
 
 # On a busy machine, a node would lose the default lease and refuse commands.
 LONG_LEASE = "cluster.lease=5s"
@@ -62,7 +63,7 @@ class Copies(unittest.TestCase):
 
     def test_bare_messages_subscriptions_and_delivery_times_are_copied(self):
         backup = self.enterContext(tempfile.TemporaryDirectory())
-        with Cluster(None, 1, "active", LONG_LEASE) as active, Cluster(None, 1, "standby", LONG_LEASE) as standby:
+        with Cluster(LONG_LEASE, nodes=1, name="active") as active, Cluster(LONG_LEASE, nodes=1, name="standby") as standby:
             (source,), (copy,) = active.nodes, standby.nodes
             copy.warren("standby", "follow", source.http)
             self.fill(self.connect(active))
@@ -70,7 +71,7 @@ class Copies(unittest.TestCase):
             copy.warren("standby", "take-over")
             self.check(self.connect(standby))
             self.await_withheld(copy)
-        with Cluster(None, 1, None, LONG_LEASE) as restored:
+        with Cluster(LONG_LEASE, nodes=1) as restored:
             restored.nodes[0].warren("restore", backup)
             self.check(self.connect(restored))
             self.await_withheld(restored.nodes[0])

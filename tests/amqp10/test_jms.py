@@ -2,9 +2,10 @@
 
 import unittest
 
-from cases import attempt, bodies, declare, filled, take
-from harness import Broker, Cluster, eventually, in_sync
-from wire import Described, Sender, composite, long, message, symbolic, symbols, timestamp
+from tests.amqp10.cases import attempt, bodies, declare, filled, take
+from tests.amqp10.harness import Broker
+from tests.amqp10.wire import Described, Sender, composite, long, message, symbolic, symbols, timestamp
+from tests.support.cluster import Cluster, eventually, in_sync
 
 
 class Transaction:
@@ -31,7 +32,7 @@ class Transaction:
 class Jms(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(Cluster(None, 3, None, 'amqp.transaction-budget="100KB"'))
+        cls.cluster = cls.enterClassContext(Cluster('amqp.transaction-budget="100KB"'))
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)

@@ -3,17 +3,15 @@
 import pathlib
 import socket
 import ssl
-import sys
 import tempfile
 import unittest
 
-sys.path.append(str(pathlib.Path(__file__).parent.parent / "authentication"))
-
-from cases import attempt, bodies, declare, take
-from harness import Broker, Cluster, eventually, listener_port
-from secured import Authority
-from servers import Service, password
-from wire import message
+from tests.amqp10.cases import attempt, bodies, declare, take
+from tests.amqp10.harness import Broker
+from tests.amqp10.wire import message
+from tests.authentication.servers import Service, password
+from tests.support.certificates import Authority
+from tests.support.cluster import Cluster, eventually
 
 
 class Logins(unittest.TestCase):
@@ -23,10 +21,10 @@ class Logins(unittest.TestCase):
         certificate, key = cls.authority.sign("server", "/CN=localhost")
         cls.service = cls.enterClassContext(Service())
         cls.cluster = cls.enterClassContext(Cluster(
-            None, 1, None, "auth.backends=['internal', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
+            "auth.backends=['internal', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
             *(f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource", "topic")),
             "tls.listen='127.0.0.1:0'", f"tls.certificate='{certificate}'", f"tls.key='{key}'",
-            f"tls.authorities='{cls.authority.certificate}'", "tls.client-certificates=optional", "tls.login-from=common-name"))
+            f"tls.authorities='{cls.authority.certificate}'", "tls.client-certificates=optional", "tls.login-from=common-name", nodes=1))
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
@@ -36,7 +34,7 @@ class Logins(unittest.TestCase):
         context = ssl.create_default_context(cafile=self.authority.certificate)
         if user:
             context.load_cert_chain(*self.authority.sign(user, f"/CN={user}"))
-        address = "127.0.0.1", listener_port(self.cluster.nodes[0], "amqp/ssl")
+        address = "127.0.0.1", self.cluster.nodes[0].listener("amqp/ssl")
         return self.broker.connect(transport=context.wrap_socket(socket.create_connection(address, 60), server_hostname="localhost"), mechanism="EXTERNAL")
 
     def test_a_certificate_logs_in_the_user_that_it_names(self):

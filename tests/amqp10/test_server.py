@@ -6,17 +6,18 @@ import unittest
 import urllib.error
 import urllib.parse
 
-from cases import attempt, bodies, declare, filled, take
-from harness import Broker, Cluster, eventually, in_sync
-from tokens import token, trust_tokens
-from wire import long, message, symbolic
+from tests.amqp10.cases import attempt, bodies, declare, filled, take
+from tests.amqp10.harness import Broker
+from tests.amqp10.wire import long, message, symbolic
+from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.tokens import token, trust_tokens
 
 
 class Server(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.cluster = cls.enterClassContext(Cluster(None, 3, None, trust_tokens(directory), 'amqp.max-message-size="200KB"'))
+        cls.cluster = cls.enterClassContext(Cluster(trust_tokens(directory), 'amqp.max-message-size="200KB"'))
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
@@ -124,7 +125,7 @@ class Server(unittest.TestCase):
 
 class Faults(unittest.TestCase):
     def test_an_alarm_withholds_credit_but_does_not_block_the_connection(self):
-        cluster = self.enterContext(Cluster(None, 1, None, 'alarms.memory-high-watermark="1MiB"'))
+        cluster = self.enterContext(Cluster('alarms.memory-high-watermark="1MiB"', nodes=1))
         broker = Broker.of(cluster)
         self.addCleanup(broker.close)
         eventually("in alarm", lambda: "rabbitmq_alarms_memory_used_watermark 1" in cluster.nodes[0].text("/metrics"))

@@ -7,8 +7,8 @@ import urllib.error
 import urllib.request
 
 import pika
-import servers
-from cluster import BROKEN_OFF
+from tests.authentication import servers
+from tests.support.cluster import BROKEN_OFF
 
 
 @dataclasses.dataclass

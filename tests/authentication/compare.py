@@ -15,9 +15,9 @@ import sys
 import tempfile
 
 import pika
-from client import Client
-from cluster import WARREN, eventually, free_port
-from servers import GROUPS, PEOPLE, READER, Directory, Service, password
+from tests.authentication.client import Client
+from tests.authentication.servers import GROUPS, PEOPLE, READER, Directory, Service, password
+from tests.support.cluster import WARREN, eventually, free_port
 
 RECORDING = pathlib.Path(__file__).with_name("recording.json")
 PLUGINS = "[rabbitmq_management,rabbitmq_auth_backend_ldap,rabbitmq_auth_backend_http,rabbitmq_auth_backend_cache]."

@@ -11,7 +11,7 @@ import subprocess
 import threading
 import urllib.parse
 
-from cluster import eventually, free_port
+from tests.support.cluster import eventually, free_port
 
 BASE = "dc=example,dc=com"
 PEOPLE = f"ou=people,{BASE}"

@@ -10,11 +10,11 @@ import unittest
 import urllib.parse
 
 import pika
-from client import Client, send
-from cluster import WARREN, Cluster, Node, eventually, free_port
-from secured import Authority
-from servers import GROUPS, MEMBERS, PEOPLE, READER, Directory, Service, password
-from tokens import token, trust_tokens
+from tests.authentication.client import Client, send
+from tests.authentication.servers import GROUPS, MEMBERS, PEOPLE, READER, Directory, Service, password
+from tests.support.certificates import Authority
+from tests.support.cluster import WARREN, Cluster, Node, eventually, free_port
+from tests.support.tokens import token, trust_tokens
 
 USER_DN = f"auth-ldap.user-dn-pattern='uid=${{username}},{PEOPLE}'"
 QUERIES = (
@@ -56,10 +56,10 @@ class Rechecked(unittest.TestCase):
         folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.directory = cls.enterClassContext(Directory(folder))
         cls.cluster = cls.enterClassContext(Cluster(
-            None, 2, None, "auth.backends=['ldap', 'internal']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
+            "auth.backends=['ldap', 'internal']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
             f"auth-ldap.servers=['ldap://127.0.0.1:{free_port()}', '{cls.directory.url}']",
             USER_DN, *QUERIES, *AS_READER,
-            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(folder)))
+            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(folder), nodes=2))
         cls.first, cls.second = cls.cluster.nodes
         cls.guest = client(cls.first, "guest")
         for vhost in ("shop", "other"):
@@ -213,8 +213,8 @@ class Negated(unittest.TestCase):
         }
         cases = ", ".join(f"{{ vhost = '{name}', then = {{ not = {{ {query} }} }} }}" for name, query in queries.items())
         with tempfile.TemporaryDirectory() as folder, Directory(pathlib.Path(folder)) as directory, Cluster(
-                None, 1, None, "auth.backends=['internal', 'ldap']", f"auth-ldap.servers=['{directory.url}']", USER_DN,
-                f"auth-ldap.group-lookup-base='{GROUPS}'", f"auth-ldap.vhost-access={{ for = [{cases}] }}") as cluster:
+                "auth.backends=['internal', 'ldap']", f"auth-ldap.servers=['{directory.url}']", USER_DN,
+                f"auth-ldap.group-lookup-base='{GROUPS}'", f"auth-ldap.vhost-access={{ for = [{cases}] }}", nodes=1) as cluster:
             for vhost in queries:
                 client(cluster.nodes[0], "guest").put(f"vhosts/{vhost}")
             admitted = {user: [vhost for vhost in queries if client(cluster.nodes[0], user).opens(vhost) == "ok"]
@@ -238,7 +238,6 @@ class Cached(unittest.TestCase):
         cls.service = cls.enterClassContext(Service(tls))
         cls.tls_port, trusted = free_port(), cls.authority.certificate
         cls.node = cls.enterClassContext(Cluster(
-            None, 1, None,
             "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
             trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
@@ -248,7 +247,7 @@ class Cached(unittest.TestCase):
             f"auth-http.certificate={cls.identity[0]}", f"auth-http.key={cls.identity[1]}", "auth-http.timeout='1m'",
             f"tls.listen=127.0.0.1:{cls.tls_port}", f"tls.certificate={cls.server[0]}", f"tls.key={cls.server[1]}",
             f"tls.authorities={trusted}", "tls.client-certificates=optional", "tls.login-from=common-name",
-            "log.level=trace")).nodes[0]
+            "log.level=trace", nodes=1)).nodes[0]
         client(cls.node, "guest").put("vhosts/shop")
 
     def test_messages_and_reconnects_cause_no_requests(self):
@@ -327,6 +326,6 @@ class Cached(unittest.TestCase):
                     f"auth-http.certificate={self.identity[0]}", f"auth-http.key={self.identity[1]}")
         for verify, expected in (("true", "login refused"), ("false", "ok")):
             options = (f"auth-ldap.verify={verify}", f"auth-http.verify={verify}")
-            with Cluster(None, 1, None, *settings, *options) as cluster:
+            with Cluster(*settings, *options, nodes=1) as cluster:
                 for user in ("alice", "web"):
                     self.assertEqual(client(cluster.nodes[0], user).opens("/"), expected, user)

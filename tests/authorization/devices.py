@@ -1,18 +1,13 @@
 """The MQTT objects of a tenant."""
 
-import pathlib
 import socket
-import sys
 from typing import TYPE_CHECKING
 
-from api import Endpoint
-
-sys.path.append(str(pathlib.Path(__file__).parent.parent / "mqtt"))
-
-import packets
+from tests.authorization.api import Endpoint
+from tests.mqtt import packets
 
 if TYPE_CHECKING:
-    from fixtures import Tenant
+    from tests.authorization.fixtures import Tenant
 
 LISTENER = 'mqtt.listen="127.0.0.1:0"'
 

@@ -9,11 +9,11 @@ import hashlib
 import re
 import urllib.parse
 
-from api import GUEST, Endpoint, Request
-from client import Connection
-from cluster import eventually
-from devices import leave_session
-from rules import CALLER_PASSWORD, CALLERS, OURS, THEIRS
+from tests.authorization.api import GUEST, Endpoint, Request
+from tests.authorization.devices import leave_session
+from tests.authorization.rules import CALLER_PASSWORD, CALLERS, OURS, THEIRS
+from tests.conformance.client import Connection
+from tests.support.cluster import eventually
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 TOPICS = {"exchange": "$exchange", "write": "^$topic-pattern", "read": ".*"}

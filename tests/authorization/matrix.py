@@ -5,11 +5,11 @@ import contextlib
 import itertools
 from collections.abc import Iterator
 
-from api import Endpoint, Reply, Request
-from fixtures import Tenants, password_hash
-from methods import Method
-from routes import Route
-from rules import OURS, THEIRS, Cell, markers, readers
+from tests.authorization.api import Endpoint, Reply, Request
+from tests.authorization.fixtures import Tenants, password_hash
+from tests.authorization.methods import Method
+from tests.authorization.routes import Route
+from tests.authorization.rules import OURS, THEIRS, Cell, markers, readers
 
 Case = Route | Method
 HASHES = {password_hash(f"{tenant}-password"): f"{tenant}-hash" for tenant in (OURS, THEIRS)}

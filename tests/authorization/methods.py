@@ -2,12 +2,12 @@
 
 import dataclasses
 
-import wire
-from api import OK, Endpoint, Reply, Request
-from client import Channel, Connection, Event
-from fixtures import DIRECT, Tenant, publish
-from routes import SCRATCH_QUEUE
-from rules import CALLER_PASSWORD, NOBODY, USERS, Caller, Cell, Rule
+from tests.authorization.api import OK, Endpoint, Reply, Request
+from tests.authorization.fixtures import DIRECT, Tenant, publish
+from tests.authorization.routes import SCRATCH_QUEUE
+from tests.authorization.rules import CALLER_PASSWORD, NOBODY, USERS, Caller, Cell, Rule
+from tests.conformance import wire
+from tests.conformance.client import Channel, Connection, Event
 
 # Apart from the replies (`-ok`), the methods that only a server sends.
 FROM_SERVER = {"connection.start", "connection.secure", "connection.tune", "connection.blocked",

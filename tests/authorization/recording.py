@@ -4,7 +4,7 @@ import json
 import pathlib
 import tomllib
 
-from rules import ROLES
+from tests.authorization.rules import ROLES
 
 RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 DIFFERENCES = pathlib.Path(__file__).with_name("differences.toml")

@@ -9,10 +9,24 @@ import dataclasses
 from collections.abc import Callable
 from typing import NamedTuple
 
-from api import OK, Endpoint, Reply, Request
-from devices import leave_session
-from fixtures import ALL, DIRECT, DURABLE, POLICY, RESET, TOPICS, URI, Tenant, message, publish, schedule, shovel, user
-from rules import (
+from tests.authorization.api import OK, Endpoint, Reply, Request
+from tests.authorization.devices import leave_session
+from tests.authorization.fixtures import (
+    ALL,
+    DIRECT,
+    DURABLE,
+    POLICY,
+    RESET,
+    TOPICS,
+    URI,
+    Tenant,
+    message,
+    publish,
+    schedule,
+    shovel,
+    user,
+)
+from tests.authorization.rules import (
     ADMINISTRATOR,
     CALLER_PASSWORD,
     EVERYONE,

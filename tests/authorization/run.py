@@ -1,19 +1,16 @@
 """The authorization matrix: every HTTP route and AMQP method, for every combination of tags, in the caller's own
-vhost and in a foreign one. run.sh starts this script."""
+vhost and in a foreign one."""
 
 import argparse
 import signal
 import sys
 import urllib.parse
 
-import devices
-import methods
-import recording
-import routes
-from api import Endpoint
-from cluster import Cluster, eventually
-from fixtures import Tenants
-from matrix import Case, Matrix
+from tests.authorization import devices, methods, recording, routes
+from tests.authorization.api import Endpoint
+from tests.authorization.fixtures import Tenants
+from tests.authorization.matrix import Case, Matrix
+from tests.support.cluster import Cluster, eventually
 
 SHARED = [*routes.SHARED, *methods.METHODS, *routes.LAST_SHARED]
 DISRUPTIVE = [*routes.LAST_SHARED, *routes.LAST_WARREN_ONLY]
@@ -79,7 +76,7 @@ def check(words: list[str]) -> bool:
     cases = [case for case in CASES if not words or any(word in case.name for word in words)]
     if not cases:
         sys.exit(f"no case has any of these in its name: {', '.join(words)}")
-    with Cluster(None, 3, None, devices.LISTENER) as cluster:
+    with Cluster(devices.LISTENER) as cluster:
         endpoints = endpoints_of(cluster)
         problems = [f"{name}: has no case" for name in uncovered_routes(endpoints[0]) + methods.uncovered()]
         matrix = run(cases, endpoints, is_warren=True)

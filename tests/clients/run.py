@@ -1,5 +1,5 @@
 """Real clients at work on a cluster of three nodes: see README.md. Usage: run.py BUILT
-[NAME...], with the folder where run.sh built what has to be built; names choose clients."""
+[NAME...], with the folder where build.sh built what has to be built; names choose clients."""
 
 import os
 import pathlib
@@ -10,10 +10,9 @@ import threading
 import time
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "pika"))
 
 import pika
-from cluster import Cluster, eventually, in_sync
+from tests.support.cluster import Cluster, eventually, in_sync
 
 BUILT = pathlib.Path(sys.argv[1])
 COUNT = 1000

@@ -1,5 +1,5 @@
 //! Clusters of real processes, as operators see them: they form, survive kills, find their data
-//! again, grow and shrink, apply policies, and report errors clearly. `tests/pika` covers what
+//! again, grow and shrink, apply policies, and report errors clearly. The Python tests cover what
 //! clients see.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

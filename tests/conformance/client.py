@@ -5,8 +5,8 @@ import socket
 import struct
 import time
 
-import wire
-from wire import Typed
+from tests.conformance import wire
+from tests.conformance.wire import Typed
 
 PATIENCE = 20.0
 # How long a connection of a case may last: whatever is wrong, the case ends.

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
-from recordings import NEW, OLD
+from tests.conformance.recordings import NEW, OLD
 
 HERE = pathlib.Path(__file__).parent
 DOCUMENT = HERE.parents[1] / "docs/compatibility.md"

@@ -7,7 +7,7 @@ import json
 import pathlib
 from dataclasses import dataclass
 
-from trial import CASES
+from tests.conformance.trial import CASES
 
 OLD, NEW = "3.10", "4.2"
 SAME = "same"

@@ -1,30 +1,28 @@
-"""Runs the conformance cases against a broker, to record RabbitMQ or to compare Warren with the recordings.
-
-run.sh starts the brokers.
-"""
+"""Compares a cluster of $WARREN with the recordings of RabbitMQ, or records a running RabbitMQ."""
 
 import argparse
 import concurrent.futures
+import contextlib
 import fnmatch
 import importlib
 import json
+import os
 import pathlib
 import sys
 import time
 
-import client
-import differences
-import recordings
-from differences import DOCUMENT, Intended
-from recordings import NEW, OLD, Recording
-from trial import CASES, Broker, observe
+from tests.conformance import client, differences, recordings
+from tests.conformance.differences import DOCUMENT, Intended
+from tests.conformance.recordings import NEW, OLD, Recording
+from tests.conformance.trial import CASES, Broker, observe
+from tests.support.cluster import WARREN, Cluster
 
 CONCURRENCY = 8
 
 
 def load_cases() -> None:
     for path in sorted(pathlib.Path(__file__).with_name("cases").glob("*.py")):
-        importlib.import_module(f"cases.{path.stem}")
+        importlib.import_module(f"tests.conformance.cases.{path.stem}")
 
 
 def run(broker: Broker, names: list[str]) -> dict[str, list]:
@@ -114,27 +112,26 @@ def compare(broker: Broker, names: list[str]) -> bool:
         print(f"NO LONGER DIFFERS, but is listed in intended.toml: {entry}")
     outdated = DOCUMENT.read_text() != intended.document()
     if outdated:
-        print("docs/compatibility.md is out of date: run tests/conformance/run.py --document")
+        print("docs/compatibility.md is out of date: run make conformance-recorded OPTIONS=--document")
     print(f"{len(names)} cases compared with RabbitMQ {recorded[OLD].release} and {recorded[NEW].release}: "
           f"{len(failed)} failed. Listed differences: {intended.summary()}")
     return not (missing or failed or stale or outdated)
 
 
-def address(text: str) -> tuple[str, int]:
-    host, port = text.rsplit(":", 1)
-    return host, int(port)
+def start_warren(stack: contextlib.ExitStack) -> Broker:
+    """Starts three nodes with the definitions that the cases expect."""
+    cluster = stack.enter_context(Cluster())
+    os.environ["WARREN_NODE"] = cluster.nodes[0].http
+    cluster.nodes[0].warren("definitions", "import", str(pathlib.Path(__file__).with_name("definitions.json")))
+    apis = [(node.host, node.http_port) for node in cluster.nodes]
+    return Broker("warren", [(node.host, node.port) for node in cluster.nodes], WARREN, apis, cluster.data)
 
 
-def main() -> int:
+def main(stack: contextlib.ExitStack) -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--broker", choices=["rabbitmq", "warren"])
-    parser.add_argument("--address", type=address, action="append", default=[], help="HOST:PORT of each node")
-    parser.add_argument("--api", type=address, action="append", default=[], help="HOST:PORT of each node's management API")
-    parser.add_argument("--command", help="rabbitmqctl or warren")
-    parser.add_argument("--data", type=pathlib.Path, help="the directory of Warren's nodes")
-    action = parser.add_mutually_exclusive_group(required=True)
+    parser.add_argument("--rabbitmq", nargs=3, metavar=("AMQP_PORT", "HTTP_PORT", "RABBITMQCTL"), help="use this broker")
+    action = parser.add_mutually_exclusive_group()
     action.add_argument("--record", choices=[OLD, NEW], help="renew the recording of this version")
-    action.add_argument("--compare", action="store_true", help="compare with both recordings")
     action.add_argument("--show", action="store_true", help="print the observations")
     action.add_argument("--document", action="store_true", help="regenerate the tables in docs/compatibility.md")
     parser.add_argument("cases", nargs="*", default=["*"], help="patterns: theme/case")
@@ -147,7 +144,13 @@ def main() -> int:
     names = [name for name in CASES if any(fnmatch.fnmatchcase(name, pattern) for pattern in options.cases)]
     if not names:
         parser.error(f"no case matches {' '.join(options.cases)}")
-    broker = Broker(options.broker, options.address, options.command, options.api, options.data)
+    if options.rabbitmq:
+        amqp, http, command = options.rabbitmq
+        broker = Broker("rabbitmq", [("127.0.0.1", int(amqp))], command, [("127.0.0.1", int(http))])
+    elif options.record:
+        parser.error("--record needs --rabbitmq")
+    else:
+        broker = start_warren(stack)
     if options.show:
         for name, seen in run(broker, names).items():
             print(name)
@@ -161,4 +164,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with contextlib.ExitStack() as resources:
+        # Exiting inside the block makes the cluster print its logs.
+        if status := main(resources):
+            sys.exit(status)

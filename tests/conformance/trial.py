@@ -10,18 +10,15 @@ import pathlib
 import re
 import signal
 import subprocess
-import sys
 import time
 import traceback
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from urllib.parse import quote
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "pika"))
-
-import client
-from client import Channel, Connection, plain
-from processes import is_gone
+from tests.conformance import client
+from tests.conformance.client import Channel, Connection, plain
+from tests.support.processes import is_gone
 
 
 class Case(NamedTuple):

@@ -10,10 +10,9 @@ import sys
 import unittest
 
 HERE = pathlib.Path(__file__).parent
-sys.path.append(str(HERE.parent / "stomp"))
 
-from client import Mqtt
-from harness import StompCluster
+from tests.conversions.client import Mqtt
+from tests.stomp.harness import StompCluster
 
 # The column of each protocol in the tables, and its listener.
 PROTOCOLS = {"Amqp091": (0, "amqp"), "Amqp10": (1, "amqp"), "Stream": (1, "stream"), "Stomp": (2, "stomp"), "Kafka": (3, "kafka"),
@@ -84,8 +83,6 @@ def published(protocol):
 
 
 def interpreter(protocol):
-    if protocol == "Kafka":
-        return subprocess.run([HERE.parent / "kafka/python.sh"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
     # Debian packages Proton for its own Python.
     return "/usr/bin/python3" if protocol == "Amqp10" else sys.executable
 
@@ -103,12 +100,12 @@ class Matrix(unittest.TestCase):
             channel.queue_bind(name, "amq.topic", "routed")
         broker.close()
         queues["Mqtt"] = ["session"]
-        Mqtt(cluster.port(cluster.nodes[0], "mqtt"), "session").subscribe("routed", 1).close()
+        Mqtt(cluster.nodes[0].listener("mqtt"), "session").subscribe("routed", 1).close()
 
         def run(protocol, action, request):
             # The nodes differ between the protocols, and between a protocol's publisher and its consumer.
             node = cluster.nodes[(list(PROTOCOLS).index(protocol) + (action == "send")) % 3]
-            command = [interpreter(protocol), HERE / "client.py", protocol, str(cluster.port(node, PROTOCOLS[protocol][1])), action]
+            command = [interpreter(protocol), HERE / "client.py", protocol, str(node.listener(PROTOCOLS[protocol][1])), action]
             return ast.literal_eval(subprocess.run(command, input=repr(request), check=True, stdout=subprocess.PIPE, text=True).stdout)
 
         def send(protocol):

@@ -4,8 +4,8 @@ import contextlib
 import unittest
 
 import pika
-from client import Mqtt
-from matrix import StompCluster
+from tests.conversions.client import Mqtt
+from tests.conversions.matrix import StompCluster
 
 
 class Subscribed(unittest.TestCase):
@@ -18,7 +18,7 @@ class Subscribed(unittest.TestCase):
         self.channel = self.broker.channel()
 
     def connect(self, node):
-        return self.enterContext(contextlib.closing(Mqtt(self.cluster.port(self.cluster.nodes[node], "mqtt"))))
+        return self.enterContext(contextlib.closing(Mqtt(self.cluster.nodes[node].listener("mqtt"))))
 
     def subscribe(self, topic):
         """A direct subscriber and one with a queue."""

@@ -8,8 +8,8 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import WARREN
-from script import Target
+from tests.ctl.script import Target
+from tests.support.cluster import WARREN
 
 PROGRAMS = ("rabbitmq-server", "rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins", "rabbitmq-queues",
             "rabbitmq-streams", "rabbitmq-upgrade")

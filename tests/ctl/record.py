@@ -1,4 +1,4 @@
-"""Records the results of RabbitMQ's commands; run.sh starts the node and passes its environment.
+"""Records the results of RabbitMQ's commands; tests/support/record.sh starts the node and passes its environment.
 
     record.py VERSION WORK PROGRAMS
 
@@ -10,7 +10,7 @@ import os
 import pathlib
 import sys
 
-import script
+from tests.ctl import script
 
 
 def path(version: str) -> pathlib.Path:

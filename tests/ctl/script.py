@@ -8,7 +8,7 @@ import shlex
 import subprocess
 
 import pika
-from cluster import eventually
+from tests.support.cluster import eventually
 
 COMMANDS = pathlib.Path(__file__).with_name("commands.txt")
 

@@ -6,14 +6,14 @@ import unittest
 import urllib.error
 
 import pika
-from cluster import WARREN, Cluster, Node, eventually, in_sync
-from fixtures import link_programs
-from script import Target
+from tests.ctl.fixtures import link_programs
+from tests.ctl.script import Target
+from tests.support.cluster import WARREN, Cluster, Node, eventually, in_sync
 
 
 class InCluster(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(None, 3, None, 'control.socket="control.sock"'))
+        self.cluster = self.enterContext(Cluster('control.socket="control.sock"'))
         self.programs = link_programs(self.cluster.data / "bin")
         self.first, self.second, self.third = self.cluster.nodes
 

@@ -10,8 +10,8 @@ import unittest
 import urllib.error
 import urllib.request
 
-from cluster import WARREN, eventually
-from fixtures import NodeTest
+from tests.ctl.fixtures import NodeTest
+from tests.support.cluster import WARREN, eventually
 
 NOBODY = 65534
 

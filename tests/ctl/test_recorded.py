@@ -3,9 +3,8 @@
 import pathlib
 import tomllib
 
-import record
-import script
-from fixtures import NodeTest
+from tests.ctl import record, script
+from tests.ctl.fixtures import NodeTest
 
 
 class Recorded(NodeTest):

@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 
 import pika
-from fixtures import NodeTest
+from tests.ctl.fixtures import NodeTest
 
 NAGIOS = pathlib.Path("/usr/bin")
 

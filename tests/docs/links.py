@@ -1,11 +1,12 @@
 """Checks that the documentation refers only to things that exist, and prints each broken reference.
 
-In Markdown files: relative links, anchors, repository paths and Make targets. In all other files:
+In Markdown files: relative links, anchors, repository paths, Make targets and suites. In all other files:
 references to pages of the documentation. External links are not fetched.
 """
 
 import posixpath
 import re
+import runpy
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,6 +20,7 @@ LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)|^\[[^]]+\]: +(\S+)", re.MULTILINE)
 # A relative path. Parts of URLs, absolute paths and patterns with wildcards do not match.
 PATH = re.compile(r"(?<![\w./~$:*}>-])\w[\w.-]*(?:/[\w.-]+)*(?![\w.-]|/?[*{<…]|/\w)")
 SOURCE_FILE = re.compile(r"\w\.(rs|py|sh|css|proto|md)$|^[a-z].*\.js$")
+SUITE = re.compile(r"""\bSUITE=(?:"([^"]*)"|([\w-]+))""")
 MAKE_TARGET = re.compile(r"^\s*(?:\$ )?(?:\w+=\S+ )*make ([a-z][a-z0-9-]*)")
 PAGE_REFERENCE = re.compile(r"(?<![\w-])docs/[\w/-]+\.md(?:#[\w-]+)?")
 
@@ -29,15 +31,15 @@ Problem = tuple[int, str]
 class Repository:
     """The files of a checkout, without those that Git ignores."""
 
-    def __init__(self, root: Path) -> None:
-        self.root = root
+    def __init__(self, root: Path, suites: set[str]) -> None:
+        self.root, self.suites = root, suites
         command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
         listed = subprocess.check_output(command, cwd=root, text=True).split("\0")
         self.files = sorted({name for name in listed if (root / name).is_file()})
         directories = {str(parent) for name in self.files for parent in PurePosixPath(name).parents}
         self.paths = directories.union(self.files)
         self.pages = {name: Page(root / name) for name in self.files if name.endswith(".md")}
-        self.targets = set(re.findall(r"^([a-z0-9-]+):", (root / "Makefile").read_text(), re.MULTILINE))
+        self.targets = suites.union(re.findall(r"^([a-z0-9-]+):", (root / "Makefile").read_text(), re.MULTILINE))
 
     def problems(self) -> Iterator[str]:
         """All broken references, as `file:line: description`."""
@@ -74,6 +76,8 @@ class Repository:
     def check_code(self, line: int, code: str, is_inline: bool) -> Iterator[Problem]:
         if (make := MAKE_TARGET.match(code)) and make[1] not in self.targets:
             yield line, f"no such Make target: {make[1]}"
+        for match in SUITE.finditer(code):
+            yield from ((line, f"no such suite: {name}") for name in (match[1] or match[2]).split() if name not in self.suites)
         for match in PATH.finditer(code):
             path = match[0].rstrip(".")
             is_rooted = "/" in path and path.split("/")[0] in self.paths
@@ -90,7 +94,8 @@ def line_of(match: re.Match[str]) -> int:
 
 
 def main() -> int:
-    repository = Repository(ROOT)
+    table = runpy.run_path(str(ROOT / "tests/suites/table.py"))
+    repository = Repository(ROOT, {*table["SUITES"], *table["GROUPS"]})
     problems = list(repository.problems())
     print(*problems, f"pages checked: {len(repository.pages)}, broken references: {len(problems)}", sep="\n")
     return 1 if problems else 0

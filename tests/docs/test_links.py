@@ -23,14 +23,14 @@ def problems(name, text):
         for path, content in (FILES | {name: text}).items():
             (root / path).parent.mkdir(parents=True, exist_ok=True)
             (root / path).write_text(content)
-        return list(Repository(root).problems())
+        return list(Repository(root, {"kafka"}).problems())
 
 
 class Links(unittest.TestCase):
     def test_valid_references_are_accepted(self):
         text = (
             f"# Top\n[a]({GUIDE}#the-ab-key-2) [b]({GUIDE}#twice-1) [c](#top) [d](broker) [e](https://example.com/x)\n"
-            "`broker/src` `src/main.rs` `make build` `[f](gone)` `/etc/broker/x` `broker/*.toml` `broker/src/{a,b}`\n"
+            "`broker/src` `src/main.rs` `make build SUITE=kafka` `make kafka` `[f](gone)` `/etc/broker/x` `broker/*.toml` `broker/src/{a,b}`\n"
         )
         self.assertEqual(problems("README.md", text), [])
 
@@ -45,6 +45,7 @@ class Links(unittest.TestCase):
             ("`ain.rs`", "1: no such path: ain.rs"),
             ("```sh\nrun --policy broker/gone.toml\n```", "2: no such path: broker/gone.toml"),
             ("`SEED=1 make gone`", "1: no such Make target: gone"),
+            ('`make build SUITE="kafka gone"`', "1: no such suite: gone"),
         ]:
             with self.subTest(text):
                 self.assertEqual(problems("README.md", text), [f"README.md:{expected}"])

@@ -6,16 +6,18 @@ Usage: run.py cases [PATTERN]   compare the cases with the recording of Artemis 
 """
 
 import json
+import pathlib
 import subprocess
 import sys
 import tempfile
 import tomllib
 
-import jvm
-from artemis import artemis
-from cluster import Cluster, eventually, in_sync
+from tests.support.artemis import artemis
+from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.jars import JVM, download
 
-RECORDING = jvm.HERE / "artemis.json"
+HERE = pathlib.Path(__file__).parent
+RECORDING = HERE / "artemis.json"
 
 
 def run_cases(java, ports, pattern=".*"):
@@ -30,7 +32,7 @@ def record(java):
 
 
 def cases(java, pattern=".*"):
-    recorded, intended = json.loads(RECORDING.read_text()), tomllib.loads((jvm.HERE / "intended.toml").read_text())
+    recorded, intended = json.loads(RECORDING.read_text()), tomllib.loads((HERE / "intended.toml").read_text())
     assert all(it["warren"] != recorded[name] for name, it in intended.items()), "intended.toml lists an equal result"
     expected = recorded | {name: it["warren"] for name, it in intended.items()}
     with Cluster() as cluster:
@@ -74,6 +76,14 @@ def spring(java):
         assert application.returncode == 0 and next(victims, None) is None
 
 
+def compile_clients(directory):
+    """Compiles the clients into a directory. Returns the command that runs one of their classes."""
+    path = download(HERE / "java/pom.xml")
+    subprocess.run(["javac", *(f"-J{option}" for option in JVM), "-parameters", "-cp", path, "-d", directory,
+                    *(HERE / "java").glob("*.java")], check=True)
+    return ["java", *JVM, "-cp", f"{directory}:{path}"]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as classes:
-        {"cases": cases, "spring": spring, "record": record}[sys.argv[1]](jvm.compile_clients(classes), *sys.argv[2:])
+        {"cases": cases, "spring": spring, "record": record}[sys.argv[1]](compile_clients(classes), *sys.argv[2:])

@@ -5,10 +5,10 @@ import shutil
 import subprocess
 import tempfile
 
-from cluster import eventually, free_port
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
-from harness import java
+from tests.kafka.harness import java
+from tests.support.cluster import eventually, free_port
 
 CLUSTER_ID = "d2FycmVuLWNvbXBhcmlzbw"
 # The options of Kafka's start scripts.

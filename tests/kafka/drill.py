@@ -12,13 +12,13 @@ import time
 import types
 from concurrent.futures import Future, ThreadPoolExecutor
 
-import machines
 import pika
-from cluster import PATIENCE, Node, eventually
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from groups import coordinator, retried
-from history import History, Outcome, Record, Transaction, check
+from tests.kafka.groups import coordinator, retried
+from tests.kafka.history import History, Outcome, Record, Transaction, check
+from tests.support import machines
+from tests.support.cluster import PATIENCE, Node, eventually
 
 PORT, PARTITIONS = 9092, 3
 # Each group copies the topic `plain` to the topic that has the name of its protocol.

@@ -7,10 +7,10 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import PATIENCE, eventually
 from confluent_kafka import Consumer, Producer, TopicPartition
-from groups import commit, coordinator, retried
-from harness import HERE, KafkaCluster, java, poll
+from tests.kafka.groups import commit, coordinator, retried
+from tests.kafka.harness import HERE, KafkaCluster, java, poll
+from tests.support.cluster import PATIENCE, eventually
 
 PARTITIONS = 3
 PROTOCOLS = ("classic", "consumer")

@@ -1,8 +1,8 @@
 """Helpers for the tests of groups and transactions."""
 
-from cluster import PATIENCE, Cluster, Node, NotYet, eventually
 from confluent_kafka import Consumer, KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient
+from tests.support.cluster import PATIENCE, Cluster, Node, NotYet, eventually
 
 COORDINATOR_STREAM = "x-recent-history:amq.kafka.coordinator"
 TRANSIENT = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,

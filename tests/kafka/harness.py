@@ -1,20 +1,14 @@
 """A Warren cluster with Kafka listeners, and helpers for confluent-kafka and for Java programs."""
 
-import base64
-import functools
-import json
 import pathlib
-import subprocess
 import time
-import urllib.request
 
-from cluster import PATIENCE, Cluster, Node, eventually
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from tests.support.cluster import PATIENCE, Cluster, Node, eventually
+from tests.support.jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent
-# Short-lived JVMs start faster with these.
-LIGHT_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
 MECHANISMS = 'kafka.mechanisms=["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "EXTERNAL", "ANONYMOUS"]'
 
 
@@ -22,7 +16,7 @@ class KafkaCluster(Cluster):
     """Clients without SASL are `guest`. A node gets a new Kafka port at each start."""
 
     def __init__(self, *settings: str, nodes: int = 3):
-        super().__init__(None, nodes, None, "kafka.listen=127.0.0.1:0", MECHANISMS, *settings)
+        super().__init__("kafka.listen=127.0.0.1:0", MECHANISMS, *settings, nodes=nodes)
         self.wait_for_brokers()
 
     def wait_for_brokers(self) -> None:
@@ -37,9 +31,8 @@ class KafkaCluster(Cluster):
 
     def address(self, node: Node, listener: str = "kafka") -> str | None:
         """The `host:port` of one of a node's listeners."""
-        listeners = node.get("/api/overview")["listeners"]
-        own = (it for it in listeners if it["protocol"] == listener and it["node"].split("@")[-1] == node.name)
-        return next((f"127.0.0.1:{it['port']}" for it in own), None)
+        port = node.find_listener(listener)
+        return port and f"127.0.0.1:{port}"
 
     def config(self, more: dict | None = None) -> dict:
         """The configuration of a confluent-kafka client. Its log is off, because killed nodes would fill it."""
@@ -71,11 +64,7 @@ class KafkaCluster(Cluster):
         self.wait_for_brokers()
 
     def put(self, path: str, body: dict, method: str = "PUT") -> None:
-        """Changes something through the management API."""
-        headers = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode(),
-                   "Content-Type": "application/json"}
-        request = urllib.request.Request(self.nodes[0].http + path, json.dumps(body).encode(), headers, method=method)
-        urllib.request.urlopen(request, timeout=PATIENCE).close()
+        self.nodes[0].put(path, body, method)
 
     def produce(self, topic: str, records: list[dict], config: dict | None = None) -> list:
         """Sends records, given as arguments of `Producer.produce`. Returns the reports, or raises the first error."""
@@ -114,12 +103,7 @@ def poll(consumer: Consumer, count: int) -> list:
     return records
 
 
-@functools.cache
-def class_path() -> str:
-    return subprocess.run([HERE / "jars.sh"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
-
-
-def java(*arguments, options=LIGHT_JVM) -> list:
+def java(*arguments, options=JVM) -> list:
     """The command that runs a class or a source file with Kafka's jars."""
-    return ["java", *options, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", class_path(),
+    return ["java", *options, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", download(HERE / "pom.xml"),
             *map(str, arguments)]

@@ -19,11 +19,11 @@ import time
 import traceback
 from concurrent.futures import ProcessPoolExecutor
 
-import noise
 import pika
-from cluster import PATIENCE, Node, eventually
-from harness import KafkaCluster
-from many_queues import LED_HERE, PERSISTENT
+from tests.benchmarks.many_queues import LED_HERE, PERSISTENT
+from tests.kafka import noise
+from tests.kafka.harness import KafkaCluster
+from tests.support.cluster import PATIENCE, Node, eventually
 
 SETTINGS = ("stream.listen=127.0.0.1:0", "mqtt.listen=127.0.0.1:0", "node.shards=1")
 INTERVAL = 0.01

@@ -9,31 +9,20 @@ import functools
 import itertools
 import json
 import os
-import pathlib
-import runpy
 import struct
 import subprocess
-import sys
 import time
-import types
 from collections.abc import Callable
-from unittest import mock
 
 import pika
-import wire
-from cluster import PATIENCE, WARREN, Node, eventually
 from confluent_kafka import Consumer, TopicPartition
-from many_queues import LED_HERE
-
-
-def load(path: str, **modules) -> types.SimpleNamespace:
-    """Loads a helper of another suite. Several suites have a module `wire`, so its imports are passed explicitly."""
-    with mock.patch.dict(sys.modules, modules):
-        return types.SimpleNamespace(**runpy.run_path(str(pathlib.Path(__file__).parents[1] / path)))
-
-
-stream, tcp, packets = load("stream/wire.py"), load("stomp/wire.py"), load("mqtt/packets.py")
-mqtt = load("mqtt/client.py", wire=tcp, packets=packets)
+from tests.benchmarks.many_queues import LED_HERE
+from tests.kafka import wire
+from tests.mqtt import client as mqtt
+from tests.mqtt import packets
+from tests.stomp import wire as tcp
+from tests.stream import wire as stream
+from tests.support.cluster import PATIENCE, WARREN, Node, eventually
 
 TOPIC = "noise"
 RETAINED_TOPICS, FILTERS = 30_000, 300

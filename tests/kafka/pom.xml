@@ -1,4 +1,4 @@
-<!-- The jars that jars.sh downloads. Nothing is built with Maven. -->
+<!-- The jars for the tests. Nothing is built with Maven. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>warren</groupId>

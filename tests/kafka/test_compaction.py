@@ -3,9 +3,9 @@
 import unittest
 
 import pika
-from cluster import PATIENCE, eventually
 from confluent_kafka import Consumer, KafkaError, TopicPartition
-from harness import KafkaCluster
+from tests.kafka.harness import KafkaCluster
+from tests.support.cluster import PATIENCE, eventually
 
 KEYS = 20
 

@@ -12,11 +12,11 @@ import unittest
 from collections.abc import Callable
 
 import pika
-import wire
-from cluster import PATIENCE, NotYet, eventually
 from confluent_kafka import Consumer, KafkaError, TopicPartition
-from harness import KafkaCluster
-from test_operations import LONG_LEASE, attempt, warren
+from tests.kafka import wire
+from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_operations import LONG_LEASE, attempt, warren
+from tests.support.cluster import PATIENCE, NotYet, eventually
 
 HOUR = 3_600_000
 EARLIEST, LATEST = -2, -1

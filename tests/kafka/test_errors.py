@@ -4,10 +4,11 @@ import json
 import struct
 import unittest
 
-from apache import ApacheKafka
-from cluster import eventually
-from harness import HERE, LIGHT_JVM, KafkaCluster
-from wire import Client, array, batch, record, string
+from tests.kafka.apache import ApacheKafka
+from tests.kafka.harness import HERE, KafkaCluster
+from tests.kafka.wire import Client, array, batch, record, string
+from tests.support.cluster import eventually
+from tests.support.jars import JVM
 
 RECORDING = HERE / "errors.json"
 # Kafka remembers only five batches of a producer, and answers OUT_OF_ORDER_SEQUENCE_NUMBER for an older one.
@@ -143,6 +144,6 @@ class Errors(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    with ApacheKafka(nodes=1, options=LIGHT_JVM) as kafka:
+    with ApacheKafka(nodes=1, options=JVM) as kafka:
         lines = [f"  {json.dumps(name)}: {json.dumps(result)}" for name, result in observe(kafka.bootstrap).items()]
     RECORDING.write_text("{\n" + ",\n".join(lines) + "\n}\n")

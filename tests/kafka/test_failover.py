@@ -2,9 +2,9 @@
 
 import unittest
 
-from cluster import PATIENCE
 from confluent_kafka import Consumer, Producer, TopicPartition
-from harness import KafkaCluster, poll
+from tests.kafka.harness import KafkaCluster, poll
+from tests.support.cluster import PATIENCE
 
 RECORDS, PARTITIONS = 3_000, 3
 

@@ -3,7 +3,6 @@
 import itertools
 import unittest
 
-from cluster import PATIENCE, eventually
 from confluent_kafka import (
     Consumer,
     ConsumerGroupState,
@@ -14,8 +13,9 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewPartitions
-from groups import answered, checked, commit, coordinator, listed, retried
-from harness import KafkaCluster
+from tests.kafka.groups import answered, checked, commit, coordinator, listed, retried
+from tests.kafka.harness import KafkaCluster
+from tests.support.cluster import PATIENCE, eventually
 
 PROTOCOLS = ("classic", "consumer")
 

@@ -5,22 +5,18 @@ import pathlib
 import re
 import struct
 import subprocess
-import sys
 import tempfile
 import unittest
 import urllib.request
 
 import pika
-from cluster import PATIENCE, WARREN, eventually
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from harness import KafkaCluster
-from test_server import sasl
-from wire import Client, array, string
-
-sys.path.append(str(pathlib.Path(__file__).parents[1] / "authentication"))
-
-from servers import Service, password
+from tests.authentication.servers import Service, password
+from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_server import sasl
+from tests.kafka.wire import Client, array, string
+from tests.support.cluster import PATIENCE, WARREN, eventually
 
 STREAM = {"x-queue-type": "stream"}
 FIRST = {"x-stream-partition-order": 0}

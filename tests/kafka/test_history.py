@@ -2,7 +2,7 @@
 
 import unittest
 
-from history import History, Outcome, Record, Transaction, check
+from tests.kafka.history import History, Outcome, Record, Transaction, check
 
 
 def correct() -> History:

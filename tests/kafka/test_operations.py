@@ -6,10 +6,10 @@ import subprocess
 import tempfile
 import unittest
 
-import wire
-from cluster import PATIENCE, WARREN, Node, eventually
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
-from harness import KafkaCluster, poll
+from tests.kafka import wire
+from tests.kafka.harness import KafkaCluster, poll
+from tests.support.cluster import PATIENCE, WARREN, Node, eventually
 
 # On a busy machine, a node would lose the default lease and refuse commands.
 LONG_LEASE = "cluster.lease=5s"

@@ -8,10 +8,10 @@ import unittest
 import urllib.error
 
 import pika
-from cluster import PATIENCE, WARREN, eventually
-from harness import KafkaCluster
-from test_stream_clients import stream
-from wire import Client, batch, record
+from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_stream_clients import stream
+from tests.kafka.wire import Client, batch, record
+from tests.support.cluster import PATIENCE, WARREN, eventually
 
 LISTENERS = [f"{protocol}.listen=127.0.0.1:0" for protocol in ("stream", "mqtt", "stomp")]
 PUBLISH = {"routing_key": "q", "payload": "x", "payload_encoding": "string", "properties": {}}

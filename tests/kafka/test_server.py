@@ -7,7 +7,6 @@ import unittest
 import urllib.parse
 
 import pika
-from cluster import PATIENCE, Cluster, eventually
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
@@ -18,10 +17,11 @@ from confluent_kafka.admin import (
     NewTopic,
     OffsetSpec,
 )
-from harness import KafkaCluster
-from secured import Authority
-from standby import follow
-from wire import Client, array, batch, record, string
+from tests.kafka.harness import KafkaCluster
+from tests.kafka.wire import Client, array, batch, record, string
+from tests.remote.test_standby import follow
+from tests.support.certificates import Authority
+from tests.support.cluster import PATIENCE, Cluster, eventually
 
 
 def sasl(user: str, password: str = "secret", mechanism: str = "PLAIN") -> dict:
@@ -220,7 +220,7 @@ class Server(unittest.TestCase):
 
 class SingleNodes(unittest.TestCase):
     def test_a_standby_follows_a_changed_configuration_without_deleting_its_copy(self):
-        with KafkaCluster('cluster.name="berlin"', nodes=1) as active, Cluster(None, 1, "paris") as site:
+        with KafkaCluster('cluster.name="berlin"', nodes=1) as active, Cluster(nodes=1, name="paris") as site:
             active.create("kept")
             follow(site, active)
             copy = lambda: site.nodes[0].queue("kept") or {"arguments": {}}

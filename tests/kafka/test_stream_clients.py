@@ -1,16 +1,15 @@
 """Kafka clients and clients of RabbitMQ's stream protocol share one log, with the same offsets."""
 
 import gzip
-import runpy
-import types
 import unittest
 
 import pika
 from confluent_kafka import Consumer, TopicPartition
-from harness import HERE, KafkaCluster, eventually
+from tests.kafka.harness import KafkaCluster
+from tests.stream import wire as stream
+from tests.support.cluster import eventually
 
 # Both directories have a module `wire`.
-stream = types.SimpleNamespace(**runpy.run_path(str(HERE.parent / "stream" / "wire.py")))
 
 
 class SharedLog(unittest.TestCase):

@@ -12,10 +12,10 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import PATIENCE, eventually
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import OffsetSpec
-from harness import HERE, KafkaCluster, java
+from tests.kafka.harness import HERE, KafkaCluster, java
+from tests.support.cluster import PATIENCE, eventually
 
 RECORDS, PARTITIONS = 300, 3
 TOOLS = "org.apache.kafka.tools."

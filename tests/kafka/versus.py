@@ -10,10 +10,10 @@ import re
 import subprocess
 import sys
 
-from apache import ApacheKafka
-from cluster import PATIENCE, eventually
 from confluent_kafka.admin import NewTopic
-from harness import KafkaCluster, java
+from tests.kafka.apache import ApacheKafka
+from tests.kafka.harness import KafkaCluster, java
+from tests.support.cluster import PATIENCE, eventually
 
 CLIENT_JVM = ("-Xmx512M", "-XX:+UseSerialGC")
 # The record size in bytes, and the number of records at a scale of 1.

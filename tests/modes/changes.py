@@ -6,8 +6,8 @@ import threading
 import unittest
 
 import pika
-from cluster import eventually
-from two_sites import MODES, PERSISTENT, Inboxes, connect, policy, receive, settings_of
+from tests.modes.two_sites import MODES, PERSISTENT, Inboxes, connect, policy, receive, settings_of
+from tests.support.cluster import eventually
 
 # An exchange has no replicas, so the local modes mean no policy.
 EXCHANGE_MODES = ("mirror", "federation", "multi-active")

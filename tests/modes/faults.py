@@ -6,11 +6,10 @@ import subprocess
 import unittest
 import urllib.parse
 
-import client
-import matrix
 import pika
-from cluster import eventually
-from two_sites import Inboxes, connect, cut, heal, policy, receive, settings_of
+from tests.conversions import client, matrix
+from tests.modes.two_sites import Inboxes, connect, cut, heal, policy, receive, settings_of
+from tests.support.cluster import eventually
 
 
 def numbered(prefix, count=20):
@@ -151,7 +150,7 @@ class Faults(unittest.TestCase):
     def test_messages_keep_their_format(self):
         name = self.share("exchange", name="amq.topic")
         # The first MQTT client makes the link take all messages, because a subscriber need not have a binding.
-        subscriber = client.Mqtt(self.paris.port(self.paris.node, "mqtt")).subscribe("direct", 0)
+        subscriber = client.Mqtt(self.paris.node.listener("mqtt")).subscribe("direct", 0)
         eventually("tapped", lambda: any(it["name"] == f"federation: {name} -> paris Af" for it in self.berlin.node.get("/api/exchanges")))
         self.berlin.publish(name, "direct", ["for a subscriber"])
         self.assertEqual(subscriber.messages.get(timeout=30).payload, b"for a subscriber")

@@ -7,10 +7,10 @@ import re
 import subprocess
 import unittest
 
-import matrix
 import pika
-from cluster import eventually
-from two_sites import LOCAL_MODES, MODES, Inboxes, Site, connect, cut, heal, policy, receive, settings_of
+from tests.conversions import matrix
+from tests.modes.two_sites import LOCAL_MODES, MODES, Inboxes, Site, connect, cut, heal, policy, receive, settings_of
+from tests.support.cluster import eventually
 
 DOC = pathlib.Path(__file__).parents[2] / "docs/modes.md"
 STREAM = {"x-queue-type": "stream"}
@@ -126,7 +126,7 @@ def publish(site, all_cells, phase, sent):
     for protocol in {cell.feature.protocol for cell in all_cells} - {None}:
         names = [cell.name for cell in all_cells if cell.feature.protocol == protocol]
         request = {"queues": names, "message": matrix.published(protocol) | {"body": phase.encode()}}
-        port = site.port(site.node, matrix.PROTOCOLS[protocol][1])
+        port = site.node.listener(matrix.PROTOCOLS[protocol][1])
         subprocess.run([matrix.interpreter(protocol), matrix.HERE / "client.py", protocol, str(port), "send"],
                        input=repr(request), check=True, text=True, stdout=subprocess.DEVNULL, timeout=90)
         for name in names:

@@ -5,9 +5,9 @@ import json
 import subprocess
 
 import pika
-from cluster import WARREN, Cluster, eventually
-from harness import StompCluster
-from sites import Road
+from tests.remote.sites import Road
+from tests.stomp.harness import StompCluster
+from tests.support.cluster import WARREN, Cluster, eventually
 
 PERSISTENT = {"delivery_mode": 2}
 LISTENERS = [f'{protocol}.listen="127.0.0.1:0"' for protocol in ("stream", "kafka", "mqtt")]

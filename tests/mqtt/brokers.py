@@ -9,11 +9,11 @@ import socket
 import subprocess
 import tempfile
 
-from client import Client
-from cluster import Cluster, eventually, free_port
-from harness import Broker, StompCluster
-from packets import V5
-from wire import Stream, WebSocket
+from tests.mqtt.client import Client
+from tests.mqtt.packets import V5
+from tests.stomp.wire import Stream, WebSocket
+from tests.support.broker import BaseBroker
+from tests.support.cluster import Cluster, eventually, free_port
 
 LOGIN = ("guest", "guest")
 # On a busy machine, a node would lose the default lease and close its connections.
@@ -21,21 +21,15 @@ LONG_LEASE = "cluster.lease=5s"
 
 
 class MqttCluster(Cluster):
-    """The system chooses the MQTT ports, so a node has others after a restart."""
-
     def __init__(self, *settings, nodes=3):
-        super().__init__(None, nodes, None, 'mqtt.listen="127.0.0.1:0"', 'web-mqtt.listen="127.0.0.1:0"', *settings)
-
-    @staticmethod
-    def port(node, listener="mqtt"):
-        return StompCluster.port(node, listener)
+        super().__init__('mqtt.listen="127.0.0.1:0"', 'web-mqtt.listen="127.0.0.1:0"', *settings, nodes=nodes)
 
     def ports(self, listener="mqtt"):
-        return [self.port(node, listener) for node in self.nodes]
+        return self.listeners(listener)
 
     def management(self):
         """AMQP and HTTP access to the first node."""
-        return Broker([], None, self.nodes[0].port, int(self.nodes[0].http.rsplit(":", 1)[1]))
+        return BaseBroker([self.nodes[0].port], self.nodes[0].http_port)
 
 
 class Mosquitto:

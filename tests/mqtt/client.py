@@ -3,9 +3,9 @@
 import contextlib
 import itertools
 
-import packets
-from packets import V5, Kind
-from wire import Closed
+from tests.mqtt import packets
+from tests.mqtt.packets import V5, Kind
+from tests.stomp.wire import Closed
 
 # The bits of a subscription's options, besides the QoS.
 NO_LOCAL, RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, RETAINED_NEVER = 4, 8, 16, 32

@@ -7,9 +7,9 @@ import subprocess
 import tempfile
 import unittest
 
-from brokers import MqttCluster
-from cluster import eventually, in_sync
-from jars import JVM, download
+from tests.mqtt.brokers import MqttCluster
+from tests.support.cluster import eventually, in_sync
+from tests.support.jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent
 QUEUE = "mqtt-subscription-deviceqos1"

@@ -7,13 +7,10 @@ import tomllib
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-import cases.connections
-import cases.delivery
-import cases.retained
-import cases.sessions
-import cases.subscriptions
-from brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
-from packets import V3, V5
+from tests.mqtt import cases
+from tests.mqtt.brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
+from tests.mqtt.cases import connections, delivery, retained, sessions, subscriptions  # noqa: F401
+from tests.mqtt.packets import V3, V5
 
 STATEMENTS = tomllib.loads(pathlib.Path(__file__).with_name("statements.toml").read_text())
 

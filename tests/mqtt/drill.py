@@ -9,12 +9,12 @@ import sys
 import threading
 import time
 
-import machines
-from cluster import PATIENCE, NotYet, eventually
-from history import History, Message, check
-from packets import V3, V5
-from wire import Closed
-from workload import BROKEN, PORT, RETAINED, Publisher, RetainedReader, Subscriber, connect, decode, encode
+from tests.mqtt.history import History, Message, check
+from tests.mqtt.packets import V3, V5
+from tests.mqtt.workload import BROKEN, PORT, RETAINED, Publisher, RetainedReader, Subscriber, connect, decode, encode
+from tests.stomp.wire import Closed
+from tests.support import machines
+from tests.support.cluster import PATIENCE, NotYet, eventually
 
 
 class Nodes(machines.Machines):

@@ -3,11 +3,11 @@
 import itertools
 import unittest
 
-from brokers import LOGIN, MqttCluster
-from cluster import eventually, in_sync
 from paho.mqtt import client as paho
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from tests.mqtt.brokers import LOGIN, MqttCluster
+from tests.support.cluster import eventually, in_sync
 
 # The number of unacknowledged messages per publisher, and of acknowledgements before and after the kill.
 WINDOW, PHASE = 10, 40

@@ -2,7 +2,7 @@
 
 import unittest
 
-from history import History, Message, check
+from tests.mqtt.history import History, Message, check
 
 ONE, TWO, ONCE, WILL = Message("p", 1, 1), Message("p", 2, 1), Message("q", 1, 2), Message("device", 0, 2)
 ALL = [ONE, TWO, ONCE, WILL]

@@ -10,9 +10,9 @@ import tempfile
 import unittest
 import urllib.error
 
-from brokers import LONG_LEASE, MqttCluster, Scope
-from cluster import WARREN, eventually, in_sync
-from packets import V5, Kind
+from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
+from tests.mqtt.packets import V5, Kind
+from tests.support.cluster import WARREN, eventually, in_sync
 
 
 def attempt(node, *words):
@@ -122,8 +122,8 @@ class Freeze(unittest.TestCase):
             t.connect()
             leader = eventually("mirrored", in_sync(cluster.nodes[0], "amq.mqtt.state", 3))["leader"]
             frozen, other = (node for node in cluster.nodes if node.name != leader)
-            old = t.connect("device", port=cluster.port(frozen), will=will("status", retain=True))
-            port, pid = cluster.port(other), int((frozen.folder / "pid").read_text())
+            old = t.connect("device", port=frozen.listener("mqtt"), will=will("status", retain=True))
+            port, pid = other.listener("mqtt"), int((frozen.folder / "pid").read_text())
             with contextlib.ExitStack() as thaw:
                 os.kill(pid, signal.SIGSTOP)
                 thaw.callback(os.kill, pid, signal.SIGCONT)
@@ -134,7 +134,7 @@ class Freeze(unittest.TestCase):
             old.until_closed()
             # The records of this connection follow all that the node has sent before.
             eventually("serving", lambda: frozen.text("/health"))
-            t.connect(port=cluster.port(frozen))
+            t.connect(port=frozen.listener("mqtt"))
             self.assertEqual(warren(other, "mqtt", "get", "status")["payload"], "online")
 
 

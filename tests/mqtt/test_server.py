@@ -4,23 +4,19 @@ import contextlib
 import pathlib
 import re
 import ssl
-import sys
 import tempfile
 import unittest
 import urllib.parse
 
-import packets
 import pika
-from brokers import MqttCluster, Scope
-from cluster import eventually
-from packets import V3, V5, Kind
-from tokens import token, trust_tokens
-from wire import Stream, WebSocket
-
-sys.path.append(str(pathlib.Path(__file__).parent.parent / "authentication"))
-
-from secured import Authority
-from servers import Service, password
+from tests.authentication.servers import Service, password
+from tests.mqtt import packets
+from tests.mqtt.brokers import MqttCluster, Scope
+from tests.mqtt.packets import V3, V5, Kind
+from tests.stomp.wire import Stream, WebSocket
+from tests.support.certificates import Authority
+from tests.support.cluster import eventually
+from tests.support.tokens import token, trust_tokens
 
 
 class OnOneNode(unittest.TestCase):
@@ -154,8 +150,8 @@ class Server(OnOneNode):
         self.api.add_user("device", ".*")
         context = ssl.create_default_context(cafile=self.authority.certificate)
         context.load_cert_chain(*self.authority.sign("device", "/CN=device"))
-        streams = (Stream(self.cluster.port(self.node, "mqtt/ssl"), context),
-                   WebSocket(self.cluster.port(self.node, "https/web-mqtt"), context, Sec_WebSocket_Protocol="mqtt"))
+        streams = (Stream(self.node.listener("mqtt/ssl"), context),
+                   WebSocket(self.node.listener("https/web-mqtt"), context, Sec_WebSocket_Protocol="mqtt"))
         secure, web = (self.t.connect(over=self.t.adopt(stream), login=()) for stream in streams)
         web.subscribe(self.t.topic)
         for _ in range(8):
@@ -165,7 +161,7 @@ class Server(OnOneNode):
 
     def test_only_listed_origins_may_connect(self):
         for origin, status in (("https://app.example", 101), ("https://other.example", 403)):
-            with contextlib.closing(WebSocket(self.cluster.port(self.node, "http/web-mqtt"), Origin=origin)) as stream:
+            with contextlib.closing(WebSocket(self.node.listener("http/web-mqtt"), Origin=origin)) as stream:
                 self.assertEqual(stream.status, status)
 
     def test_topic_permissions_use_the_client_id(self):

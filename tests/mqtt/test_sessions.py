@@ -1,8 +1,8 @@
 """Sessions with many messages in flight, and sessions that continue on another connection."""
 
-import packets
-from packets import V3, V5, Kind
-from test_server import OnOneNode
+from tests.mqtt import packets
+from tests.mqtt.packets import V3, V5, Kind
+from tests.mqtt.test_server import OnOneNode
 
 
 class Sessions(OnOneNode):

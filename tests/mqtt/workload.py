@@ -7,12 +7,12 @@ import random
 import threading
 import time
 
-import packets
-from brokers import LOGIN
-from client import Client
-from history import Message
-from packets import V5, Kind
-from wire import Closed, Stream
+from tests.mqtt import packets
+from tests.mqtt.brokers import LOGIN
+from tests.mqtt.client import Client
+from tests.mqtt.history import Message
+from tests.mqtt.packets import V5, Kind
+from tests.stomp.wire import Closed, Stream
 
 PORT = 1883
 # In seconds. It is short, so that clients repeat their packets elsewhere while a faulted node still holds them.

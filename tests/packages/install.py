@@ -12,7 +12,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from machines import Machine, Machines, eventually
+from tests.packages.machines import Machine, Machines, eventually
 
 MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "install.md"
 MESSAGES = 100

@@ -8,7 +8,7 @@ import re
 import shutil
 import sys
 
-from machines import Machine, Machines, eventually
+from tests.packages.machines import Machine, Machines, eventually
 
 MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "drop-in.md"
 URL = "--url amqp://shop:secret@localhost/shop"

@@ -6,7 +6,7 @@ import decimal
 import re
 
 import pika
-from wire import CLOSE, PING, TEXT, Client, Closed, Frame, encode
+from tests.stomp.wire import CLOSE, PING, TEXT, Client, Closed, Frame, encode
 
 CASES = []
 

@@ -6,8 +6,8 @@ import subprocess
 import tempfile
 import unittest
 
-from harness import StompCluster
-from jars import JVM, download
+from tests.stomp.harness import StompCluster
+from tests.support.jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent
 
@@ -37,7 +37,7 @@ class Browser(unittest.TestCase):
         return json.loads(output)
 
     def test_stomp_js(self):
-        first, second, third = (self.cluster.port(node, "http/web-stomp") for node in (self.leader, *self.survivors))
+        first, second, third = (node.listener("http/web-stomp") for node in (self.leader, *self.survivors))
         moving, staying = self.survive("/topic/echo", [first, second], [third])
         self.assertGreater(moving["connects"], 1)
         self.assertEqual([staying["connects"], staying["errors"], moving["errors"]], [1, [], []])
@@ -46,7 +46,7 @@ class Browser(unittest.TestCase):
         jars, classes = download(HERE / "spring/pom.xml"), self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-parameters", "-cp", jars, "-d", classes,
                         HERE / "spring/Relay.java"], check=True)
-        ports = (str(self.cluster.port(node)) for node in (self.leader, *self.survivors))
+        ports = (str(node.listener("stomp")) for node in (self.leader, *self.survivors))
         relay = int(self.start("java", *JVM, "-cp", f"{classes}:{jars}", "Relay", *ports).stdout.readline())
         for worker in self.survive("/app/echo", [relay], [relay]):
             self.assertGreater(worker["connects"], 1)

@@ -6,9 +6,9 @@
 
 import sys
 
-from cases import CASES
-from harness import Broker, StompCluster
-from observations import main
+from tests.stomp.cases import CASES
+from tests.stomp.harness import Broker, StompCluster
+from tests.support.observations import main
 
 if __name__ == "__main__":
     sys.exit(main(__file__, CASES, StompCluster, StompCluster.broker, lambda stomp, *others: Broker([stomp], *others)))

@@ -7,7 +7,8 @@ import threading
 import unittest
 
 import stomp
-from harness import StompCluster, eventually
+from tests.stomp.harness import StompCluster
+from tests.support.cluster import eventually
 
 QUEUE = "/queue/orders"
 # The number of messages without a receipt, and the number of receipts before and after the kill.
@@ -79,8 +80,8 @@ class Failover(unittest.TestCase):
         cluster = self.enterContext(StompCluster())
         leader, survivors = cluster.declare("orders")
         # One worker loses its own node with the leader, and the other must not notice anything.
-        moving = Worker("moving", [cluster.port(node) for node in (leader, survivors[0])], stomp.Connection12)
-        staying = Worker("staying", [cluster.port(survivors[1])], stomp.Connection11)
+        moving = Worker("moving", [node.listener("stomp") for node in (leader, survivors[0])], stomp.Connection12)
+        staying = Worker("staying", [survivors[1].listener("stomp")], stomp.Connection11)
         workers = (moving, staying)
 
         def progress():

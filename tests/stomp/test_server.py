@@ -5,18 +5,15 @@ import pathlib
 import re
 import socket
 import ssl
-import sys
 import tempfile
 import unittest
 
-from cases import drain
-from harness import StompCluster, eventually
-from wire import CLOSE, Client, Stream, WebSocket, encode
-
-sys.path.append(str(pathlib.Path(__file__).parent.parent / "authentication"))
-
-from secured import Authority
-from servers import Service, password
+from tests.authentication.servers import Service, password
+from tests.stomp.cases import drain
+from tests.stomp.harness import StompCluster
+from tests.stomp.wire import CLOSE, Client, Stream, WebSocket, encode
+from tests.support.certificates import Authority
+from tests.support.cluster import eventually
 
 
 class Server(unittest.TestCase):
@@ -150,8 +147,8 @@ class Server(unittest.TestCase):
         self.broker.add_user("device", ".*")
         anonymous, identified = (ssl.create_default_context(cafile=self.authority.certificate) for _ in range(2))
         identified.load_cert_chain(*self.authority.sign("device", "/CN=device"))
-        secure = self.broker.keep(Client(Stream(self.cluster.port(self.node, "stomp/ssl"), identified)))
-        web = self.broker.keep(Client(WebSocket(self.cluster.port(self.node, "https/web-stomp"), anonymous)))
+        secure = self.broker.keep(Client(Stream(self.node.listener("stomp/ssl"), identified)))
+        web = self.broker.keep(Client(WebSocket(self.node.listener("https/web-stomp"), anonymous)))
         self.assertEqual(web.stream.socket.getpeercert()["subject"], ((("commonName", "public"),),))
         self.assertEqual([secure.login(login=None, passcode=None).command, web.login().command], ["CONNECTED"] * 2)
         # More than the sockets hold while the subscriber does not read.

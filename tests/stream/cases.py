@@ -6,7 +6,7 @@ import struct
 import time
 
 import pika
-from wire import (
+from tests.stream.wire import (
     FIRST,
     LAST,
     NEXT,

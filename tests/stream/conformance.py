@@ -6,9 +6,9 @@
 
 import sys
 
-from cases import CASES
-from harness import Broker, StreamCluster
-from observations import main
+from tests.stream.cases import CASES
+from tests.stream.harness import Broker, StreamCluster
+from tests.support.observations import main
 
 if __name__ == "__main__":
     sys.exit(main(__file__, CASES, StreamCluster, StreamCluster.broker, lambda stream, *others: Broker([stream], *others)))

@@ -1,31 +1,18 @@
 """Runs java/StreamClient.java on three nodes, kills the leader that it names, and reads its sub-batches over AMQP 0-9-1."""
 
-import hashlib
-import os
 import pathlib
 import subprocess
 
-from harness import Broker, StreamCluster
+from tests.stream.harness import Broker, StreamCluster
+from tests.support.jars import JVM, download
 
 JAVA = pathlib.Path(__file__).parent / "java"
-JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-
-
-def class_path():
-    """Downloads the jars into the cache directory once."""
-    cache = pathlib.Path(os.environ.get("XDG_CACHE_HOME", pathlib.Path.home() / ".cache"))
-    jars = cache / "warren" / f"stream-jars-{hashlib.sha256((JAVA / 'pom.xml').read_bytes()).hexdigest()[:12]}"
-    if not (jars / "complete").exists():
-        subprocess.run(["mvn", "--quiet", "--batch-mode", "dependency:copy-dependencies", f"-DoutputDirectory={jars}"],
-                       cwd=JAVA, check=True, env=os.environ | {"MAVEN_OPTS": " ".join(JVM)})
-        (jars / "complete").touch()
-    return f"{jars}/*"
 
 
 def main():
-    jars = class_path()
+    jars = download(JAVA / "pom.xml")
     with StreamCluster() as cluster:
-        uris = [f"rabbitmq-stream://guest:guest@127.0.0.1:{port}" for port in cluster.stream_ports()]
+        uris = [f"rabbitmq-stream://guest:guest@127.0.0.1:{port}" for port in cluster.listeners("stream")]
         survivors = list(cluster.nodes)
         with subprocess.Popen(["java", *JVM, "-cp", jars, JAVA / "StreamClient.java", *uris], stdout=subprocess.PIPE, text=True) as java:
             for line in java.stdout:

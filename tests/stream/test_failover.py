@@ -4,9 +4,9 @@ import asyncio
 import unittest
 
 import rstream
-from harness import StreamCluster
 from rstream.recovery import BackOffRecoveryStrategy
-from wire import OK, Client, data, entry, offset, u8, u64
+from tests.stream.harness import StreamCluster
+from tests.stream.wire import OK, Client, data, entry, offset, u8, u64
 
 LOGIN = {"username": "guest", "password": "guest"}
 BATCHES, BATCH = 40, 25
@@ -64,7 +64,7 @@ class Failover(unittest.TestCase):
         cluster = self.enterContext(StreamCluster())
 
         def connect(node):
-            client = Client(cluster.stream_port(node))
+            client = Client(node.listener("stream"))
             self.addCleanup(client.close)
             return client
 
@@ -90,7 +90,7 @@ class Failover(unittest.TestCase):
             leader.kill()
             publisher.send("publish", u8(0), [u64(3) + entry(data(b"3"))])
 
-        received = asyncio.run(with_rstream(cluster.stream_port(survivors[0]), kill))
+        received = asyncio.run(with_rstream(survivors[0].listener("stream"), kill))
         self.assertEqual(received, [(number, number) for number in range(BATCHES * BATCH)])
 
         self.assertEqual(publisher.receive("confirm").unpack("BIQ"), (0, 1, 3))

@@ -10,11 +10,12 @@ import tempfile
 import time
 import unittest
 
-from harness import WARREN, StreamCluster, eventually
-from secured import Authority
-from tokens import token, trust_tokens
-from versus import consume
-from wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, u8, u16, u32, u64
+from tests.stream.harness import StreamCluster
+from tests.stream.versus import consume
+from tests.stream.wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, u8, u16, u32, u64
+from tests.support.certificates import Authority
+from tests.support.cluster import WARREN, eventually
+from tests.support.tokens import token, trust_tokens
 
 UNKNOWN_FRAME, FRAME_TOO_LARGE, ACCESS_REFUSED, PRECONDITION_FAILED = 13, 14, 16, 17
 MECHANISM_NOT_SUPPORTED, AUTHENTICATION_FAILURE, CANNOT_CHANGE_MECHANISM, CANNOT_CHANGE_USERNAME = 7, 8, 20, 21
@@ -133,7 +134,7 @@ class Server(unittest.TestCase):
 
     def test_tls_clients_get_the_tls_address(self):
         context = ssl.create_default_context(cafile=self.certificate)
-        client = Client(self.cluster.stream_port(self.node, "stream/ssl"), tls=context)
+        client = Client(self.node.listener("stream/ssl"), tls=context)
         self.addCleanup(client.close)
         self.assertEqual(client.advertised, {"advertised_host": "secure.example", "advertised_port": "1"})
         client.code("create", "secure", {})
@@ -148,7 +149,7 @@ class Server(unittest.TestCase):
             context = ssl.create_default_context(cafile=self.certificate)
             if user:
                 context.load_cert_chain(*self.authority.sign(user, f"/CN={user}"))
-            client = Client(self.cluster.stream_port(self.node, "stream/ssl"), tls=context, log_in=False)
+            client = Client(self.node.listener("stream/ssl"), tls=context, log_in=False)
             self.addCleanup(client.close)
             return client, ["EXTERNAL" in client.greet(), client.authenticate("guest", "guest", "EXTERNAL")]
 
@@ -246,7 +247,7 @@ class Backlog(unittest.TestCase):
 
     def share_read_from_disk(self):
         with StreamCluster(nodes=1) as cluster:
-            client = Client(cluster.stream_ports()[0])
+            client = Client(cluster.listeners("stream")[0])
             self.assertEqual([client.code("create", "s", {}), client.code("declare_publisher", u8(0), "", "s")], [OK, OK])
             count, size = 64, 500_000
             for number in range(count):
@@ -266,7 +267,7 @@ class Backlog(unittest.TestCase):
 class Alarm(unittest.TestCase):
     def test_an_alarm_blocks_publishers_but_not_consumers(self):
         with StreamCluster('alarms.disk-free-limit="1000000GiB"', nodes=1) as cluster:
-            node, (publisher, reader) = cluster.nodes[0], (Client(cluster.stream_ports()[0]) for _ in range(2))
+            node, (publisher, reader) = cluster.nodes[0], (Client(cluster.listeners("stream")[0]) for _ in range(2))
 
             def states():
                 return sorted(row["state"] for row in node.get("/api/stream/connections"))

@@ -10,8 +10,8 @@ import statistics
 import sys
 import time
 
-from harness import StreamCluster
-from wire import FIRST, OK, Client, data, entry, u8, u16, u32, u64
+from tests.stream.harness import StreamCluster
+from tests.stream.wire import FIRST, OK, Client, data, entry, u8, u16, u32, u64
 
 # The defaults of RabbitMQ's Java client.
 FRAME, WINDOW, CREDIT = 100, 10_000, 10
@@ -72,7 +72,7 @@ def main():
     print("| Messages per second | Warren | RabbitMQ 4.2 | Ratio |\n| --- | ---: | ---: | ---: |")
     with StreamCluster() as cluster:
         for name, size, reference in LOADS:
-            brokers = [("127.0.0.1", cluster.stream_ports()[0]), (host, port)]
+            brokers = [("127.0.0.1", cluster.listeners("stream")[0]), (host, port)]
             rounds = [[measure(*broker, size, reference, seconds) for broker in brokers] for _ in range(ROUNDS)]
             ours, theirs = (map(statistics.median, zip(*runs, strict=True)) for runs in zip(*rounds, strict=True))
             for direction, warren, rabbitmq in zip(("Publish", "Consume"), ours, theirs, strict=True):

@@ -1,178 +1,210 @@
-#!/usr/bin/env python3
-"""Runs the suites of `make test` side by side, and prints each one's output when it ends.
+"""Runs suites of table.py. Make starts it, and passes WARREN, FILTER, OPTIONS, JOBS and DRY_RUN in the environment.
 
-A suite is a Make target, except for `rust`, which becomes one job per test binary. Jobs wait in lanes:
-
-    release   the build of the warren binary
-    timed     jobs with timeouts, such as clusters of processes; each has a port range of its own
-    cargo     jobs that need Cargo's lock on the development profile, one at a time
-    compute   simulations and other tests without a clock
-
-The last two lanes run at the lowest priority, so they use only the CPU time that the others leave.
+Several suites of `make test` run side by side. All others run one after another, with their output on the terminal.
 """
 
-import argparse
 import dataclasses
-import json
+import difflib
+import functools
 import os
 import pathlib
+import shlex
+import signal
 import subprocess
 import sys
-import tempfile
-import time
-import tomllib
-from collections.abc import Callable
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-PORTS = range(20_000, 32_000)
-CARGO_SUITES = {"doctests", "lint", "docs"}
-NEED_TEST_PROGRAMS = {"spring", "delivery"}
-# Directories of crates whose tests take long to compute and never wait.
-COMPUTE_CRATES = {"tests/simulation", "replication", "membership/catalog", "broker/engine/queue", "broker/engine/shard",
-                  "proto/amqp"}
-# The summary omits passed jobs that are faster than this.
-NOTABLE_SECONDS = 5
-# This much of a failed job's output is repeated at the end.
-FAILURE_LINES = 150
+from tests.suites import scheduler, table
+from tests.suites.scheduler import ROOT, Job
+from tests.suites.table import GROUPS, SUITES, Suite, Unittest
+
+# deploy/prerequisites.sh extracts tools into this directory.
+TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "warren/bin"
+MAX_JOBS = 64
+
+
+class UsageError(Exception):
+    """The command line or a variable is invalid."""
 
 
 @dataclasses.dataclass
-class Job:
-    """A command, and its result once it has ended."""
+class Settings:
+    """The choices that apply to all suites of a run."""
 
-    name: str
-    lane: str
-    command: list[str]
-    # The names of the jobs that must have passed first.
-    after: tuple[str, ...] = ()
-    directory: pathlib.Path = ROOT
-    environment: dict[str, str] = dataclasses.field(default_factory=dict)
-    # Derives further jobs from the output, and returns them with the output that is left to print.
-    expand: Callable[[str], tuple[list["Job"], str]] | None = None
-    result: str = "not run"
-    output: str = ""
-    began: float = 0
-    seconds: float = 0
-    cpu_seconds: float = 0
+    warren: str
+    filter: str = ""
+    options: list[str] = dataclasses.field(default_factory=list)
+    slots: int = 4
+    is_dry_run: bool = False
 
 
-def make(target: str, lane: str, *after: str) -> Job:
-    """The job for a Make target whose prerequisites `after` are jobs themselves."""
-    return Job(target, lane, ["make", "--no-print-directory", *(f"--assume-old={name}" for name in after), target], after)
+def print_suites() -> None:
+    for title, suites in table.SECTIONS.items():
+        print(title, *(f"  {suite.name:25}{suite.purpose}" for suite in suites), "", sep="\n")
+    print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "soak")), sep="\n")
 
 
-def test_binaries(output: str, warren: str) -> tuple[list[Job], str]:
-    """One job for each test binary in Cargo's JSON messages, run as `cargo test` would run it."""
-    configured = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["env"]
-    environment = configured | dict(os.environ) | {"WARREN": warren}
-    lines = output.splitlines(keepends=True)
-    messages = [json.loads(line) for line in lines if line.startswith('{"reason":')]
-    binaries = [message for message in messages if message.get("executable") and message["profile"]["test"]]
-    jobs = []
-    # Integration tests take longest, so they start first.
-    for binary in sorted(binaries, key=lambda binary: binary["target"]["kind"] != ["test"]):
-        directory = pathlib.Path(binary["manifest_path"]).parent
-        crate, [kind, *_] = os.path.relpath(directory, ROOT), binary["target"]["kind"]
-        name = f"{crate} --lib" if kind == "lib" else f"{crate} --{kind} {binary['target']['name']}"
-        lane, after = ("compute", ()) if crate in COMPUTE_CRATES else ("timed", ("build",))
-        jobs.append(Job(name, lane, [binary["executable"]], after, directory, environment))
-    return jobs, "".join(line for line in lines if not line.startswith('{"reason":'))
+def resolve(names: list[str]) -> list[Suite]:
+    """The suites that these names of suites and groups stand for, each once."""
+    members = dict.fromkeys(member for name in names for member in GROUPS.get(name, name).split())
+    for name in members:
+        if name not in SUITES:
+            similar = " or ".join(difflib.get_close_matches(name, [*SUITES, *GROUPS]))
+            raise UsageError(f"unknown suite {name}: {f'try {similar}, or ' * bool(similar)}see `make suites`")
+    return [SUITES[name] for name in members]
 
 
-def plan(suites: list[str], warren: str) -> list[Job]:
-    """The jobs for these suites and their prerequisites, in the order in which they should start."""
-    jobs = [make("build", "release")]
-    if NEED_TEST_PROGRAMS.intersection(suites):
-        jobs.append(make("test-programs", "cargo"))
-    for suite in suites:
-        if suite == "rust":
-            jobs.append(make("test-binaries", "cargo"))
-            jobs[-1].expand = lambda output: test_binaries(output, warren)
-        elif suite in CARGO_SUITES:
-            jobs.append(make(suite, "cargo"))
-        else:
-            jobs.append(make(suite, "timed", "build", *["test-programs"] * (suite in NEED_TEST_PROGRAMS)))
+@functools.cache
+def python_path() -> str:
+    return subprocess.run([ROOT / "tests/support/python.sh"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def install(suites: list[Suite]) -> None:
+    """Installs the prerequisites of these suites, and sets $PYTHON if they need it."""
+    needs = dict.fromkeys(need for suite in suites for need in suite.needs.split())
+    if needs:
+        subprocess.run([ROOT / "deploy/prerequisites.sh", *needs], check=True)
+    if "python" in needs:
+        os.environ["PYTHON"] = python_path()
+
+
+def environment_of(suite: Suite, settings: Settings) -> dict[str, str]:
+    """The variables that a suite gets in addition to the runner's."""
+    return suite.environment | ({"WARREN": settings.warren} if "build" in suite.after else {})
+
+
+def names_of(run: Unittest) -> list[str]:
+    """The full names of a run's modules and classes."""
+    names = []
+    for name in run.names.split():
+        directory, _, module = name.partition(".")
+        modules = sorted(path.stem for path in (ROOT / "tests" / directory).glob(f"{module}.py")) if "*" in module else [module]
+        if not modules:
+            raise UsageError(f"no module matches {name}")
+        names += [f"tests.{directory}.{module}" for module in modules]
+    return names
+
+
+def commands_of(suite: Suite, settings: Settings) -> list[str]:
+    """The shell commands of a suite, without those that the filter excludes."""
+    commands = []
+    for command in suite.commands:
+        if isinstance(command, Unittest):
+            names = names_of(command)
+            if settings.filter:
+                install([suite])
+                listed = subprocess.run([python_path(), "-m", "tests.suites.collect", *names], check=True, stdout=subprocess.PIPE,
+                                        text=True, env=os.environ | environment_of(suite, settings))
+                names = [test for test in listed.stdout.split() if settings.filter in test]
+            words = ['"$PYTHON"', command.interpreter_options, "-m unittest", command.options, *names, '"$@"']
+            commands += [" ".join(filter(None, words))] if names else []
+        elif settings.filter in command or "$FILTER" in command or suite is table.RUST_TESTS:
+            commands.append(command)
+    return commands
+
+
+def job_of(suite: Suite, commands: list[str], settings: Settings) -> Job:
+    # Each command has a subshell, so that it cannot affect the next one.
+    script = "\n".join(f'echo "-- $SECONDS s:" {shlex.quote(command)}\n({command})' for command in commands)
+    job = Job(suite.name, suite.lane, ["bash", "-euo", "pipefail", "-c", script, suite.name, *settings.options], suite.after,
+              environment=environment_of(suite, settings))
+    if suite is table.RUST_TESTS:
+        arguments = [*filter(None, [settings.filter]), *settings.options]
+        job.expand = lambda output: scheduler.test_binaries(output, settings.warren, arguments)
+    return job
+
+
+def plan(selected: dict[str, list[str]], settings: Settings) -> list[Job]:
+    """The jobs for the selected commands of each suite, after the jobs for the builds that they need."""
+    needed = {name for suite in selected for name in SUITES[suite].after} | set(selected)
+    if table.RUST_TESTS.name in selected:
+        needed.add("build")
+    builds = {suite.name: suite.commands for suite in table.BUILDS if suite.name in needed}
+    jobs = [job_of(SUITES[name], commands, settings) for name, commands in (builds | selected).items()]
+    for job in jobs:
+        # The build would cause timeouts even in jobs that do not use the binary.
+        if job.lane == "timed" and "build" in needed:
+            job.after = job.after or ("build",)
     return jobs
 
 
-def start(job: Job, slot: int, slots: int, log) -> subprocess.Popen:
-    """Starts a job in one of its lane's slots."""
-    print(f"== {job.name} started", flush=True)
-    environment = os.environ | job.environment
-    if job.lane == "timed":
-        # A cluster whose nodes are all down must not lose its ports to a cluster of another job.
-        count = len(PORTS) // slots
-        environment["WARREN_PORT_RANGE"] = f"{PORTS[slot * count]}-{PORTS[(slot + 1) * count - 1]}"
-    nice = ["nice", "-n", "19" if job.lane in ("cargo", "compute") else "0"]
-    return subprocess.Popen([*nice, *job.command], cwd=job.directory, env=environment, stdin=subprocess.DEVNULL,
-                            stdout=log, stderr=log)
+def run_in_foreground(job: Job) -> bool:
+    # On Ctrl-C, the job needs time to stop its nodes.
+    previous = signal.signal(signal.SIGINT, lambda *_: None)
+    status = subprocess.run(job.command, cwd=ROOT, env=os.environ | job.environment, check=False).returncode
+    signal.signal(signal.SIGINT, previous)
+    if status:
+        print(f"== FAILED: {job.name}", flush=True)
+    return status == 0
 
 
-def run(jobs: list[Job], timed_slots: int) -> None:
-    """Runs every job whose prerequisites pass. Derived jobs are appended to `jobs`."""
-    slots = {"release": 1, "timed": timed_slots, "cargo": 1, "compute": 2}
-    free = {lane: list(range(count)) for lane, count in slots.items()}
-    running, origin = {}, time.monotonic()
-    while True:
-        passed = {job.name for job in jobs if job.result == "passed"}
+def run_stage(selected: dict[str, list[str]], settings: Settings) -> bool:
+    """Runs suites at the same time, after their builds. Returns whether all have passed."""
+    jobs = plan(selected, settings)
+    if settings.is_dry_run:
         for job in jobs:
-            if job.result == "not run" and free[job.lane] and passed.issuperset(job.after):
-                slot, log = free[job.lane].pop(), tempfile.TemporaryFile("a+", errors="replace")  # noqa: SIM115
-                job.result, job.began = "running", time.monotonic() - origin
-                process = start(job, slot, slots[job.lane], log)
-                running[process.pid] = (job, process, slot, log)
-        if not running:
-            return
-        pid, status, usage = os.wait4(-1, 0)
-        if pid not in running:
-            # As a container's first process, this one also reaps orphans.
-            continue
-        job, process, slot, log = running.pop(pid)
-        process.returncode = os.waitstatus_to_exitcode(status)
-        free[job.lane].append(slot)
-        with log:
-            log.seek(0)
-            job.output = log.read()
-        job.seconds, job.cpu_seconds = time.monotonic() - origin - job.began, usage.ru_utime + usage.ru_stime
-        job.result = "FAILED" if process.returncode else "passed"
-        if job.expand:
-            derived, job.output = job.expand(job.output)
-            if not derived:
-                job.result, job.output = "FAILED", job.output + "no jobs were derived from the output\n"
-            elif job.result == "passed":
-                jobs += derived
-        if process.returncode < 0:
-            job.output += f"\nkilled by signal {-process.returncode}\n"
-        print(f"== {job.name} {job.result}\n{job.output}", flush=True)
+            suite = SUITES[job.name]
+            facts = [f"lane {job.lane}", *(f"after {name}" for name in job.after), *(f"needs {need}" for need in suite.needs.split()),
+                     *(f"{name}={value}" for name, value in suite.environment.items())]
+            print(f"== {job.name}: {', '.join(facts)}", *selected.get(job.name, suite.commands), sep="\n")
+        return True
+    install([SUITES[job.name] for job in jobs])
+    if len(selected) == 1 and table.RUST_TESTS.name not in selected:
+        return all(map(run_in_foreground, jobs))
+    scheduler.run(jobs, settings.slots)
+    return scheduler.report(jobs)
 
 
-def report(jobs: list[Job]) -> bool:
-    """Prints the summary, and then the failures. Returns whether all jobs have passed."""
-    listed = [job for job in jobs if job.result != "passed" or job.seconds >= NOTABLE_SECONDS]
-    print("== summary, in seconds; CPU time excludes detached nodes")
-    print(f"{'job':44} {'result':7} {'start':>6} {'time':>6} {'CPU':>6}")
-    for job in sorted(listed, key=lambda job: job.began):
-        print(f"{job.name:44} {job.result:7} {job.began:6.0f} {job.seconds:6.0f} {job.cpu_seconds:6.0f}")
-    print(f"{len(jobs) - len(listed)} more passed in less than {NOTABLE_SECONDS} s each")
-    failed = [job for job in jobs if job.result == "FAILED"]
-    for job in failed:
-        print(f"== {job.name} FAILED; its output ends with:", *job.output.splitlines()[-FAILURE_LINES:], sep="\n")
-    if failed:
-        print("== FAILED:", ", ".join(job.name for job in failed))
-    return all(job.result == "passed" for job in jobs)
+def stages(names: list[str]) -> list[list[str]]:
+    """Divides suites into stages that run one after another."""
+    first = [name for name in names if SUITES[name].lane == "first"]
+    together = [suite.name for suite in table.TEST if suite.name in names and suite.name not in first]
+    others = [name for name in names if name not in first + together]
+    return [stage for stage in (*([name] for name in first), together, *([name] for name in others)) if stage]
 
 
-def main() -> int:
-    """Runs the suites on the command line."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("warren", help="the path of the binary that `make build` produces")
-    parser.add_argument("jobs", type=int, choices=range(1, 65), metavar="jobs", help="the slots of the timed lane")
-    parser.add_argument("suites", nargs="+", help="longest first")
-    given = parser.parse_args()
-    jobs = plan(given.suites, given.warren)
-    run(jobs, given.jobs)
-    return 0 if report(jobs) else 1
+def run(names: list[str], settings: Settings) -> bool:
+    """Runs suites and groups until a stage fails. Returns whether all have passed."""
+    selected = {suite.name: commands for suite in resolve(names) if (commands := commands_of(suite, settings))}
+    if not selected:
+        raise UsageError(f"no test or command matches FILTER={settings.filter}")
+    if settings.options and not any('"$@"' in "".join(commands) or name == table.RUST_TESTS.name for name, commands in selected.items()):
+        raise UsageError(f"the commands of {', '.join(selected)} take no OPTIONS")
+    for stage in stages(list(selected)):
+        if "test" in names and len(stage) > 1:
+            # Incremental state only costs time and space in a run that compiles everything once.
+            os.environ["CARGO_INCREMENTAL"] = "0"
+        if not run_stage({name: selected[name] for name in stage}, settings):
+            return False
+    if names == ["test"] and not (settings.filter or settings.is_dry_run):
+        print("test result: ok. everything that make test runs has passed")
+    return True
+
+
+def read_settings() -> Settings:
+    """Reads Make's variables. Only the suites that run after the build get WARREN back."""
+    jobs = os.environ.get("JOBS") or "4"
+    if not (jobs.isdecimal() and 1 <= int(jobs) <= MAX_JOBS):
+        raise UsageError(f"JOBS must be a number from 1 to {MAX_JOBS}")
+    if "WARREN" not in os.environ:
+        raise UsageError("run the suites with Make, for example `make test SUITE=kafka`")
+    try:
+        options = shlex.split(os.environ.get("OPTIONS", ""))
+    except ValueError as error:
+        raise UsageError(f"invalid OPTIONS: {error}") from error
+    return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), bool(os.environ.get("DRY_RUN")))
+
+
+def main(arguments: list[str]) -> int:
+    if arguments == ["--list"]:
+        print_suites()
+        return 0
+    os.environ |= {"PYTHONPATH": str(ROOT), "PATH": f"{os.environ['PATH']}:{TOOLS}"}
+    try:
+        return 0 if run(arguments, read_settings()) else 1
+    except (UsageError, subprocess.CalledProcessError) as error:
+        print(error, file=sys.stderr)
+        return 2
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -1,6 +1,7 @@
 """Tests the runner of the suites with stand-ins, since a mistake in it could hide any failure."""
 
 import contextlib
+import functools
 import io
 import json
 import os
@@ -8,21 +9,22 @@ import pathlib
 import subprocess
 import tempfile
 import unittest
+from unittest import mock
 
-import run
-
-
-def shell(name: str, script: str, *after: str, lane: str = "timed") -> run.Job:
-    return run.Job(name, lane, ["bash", "-c", script], after)
+from tests.suites import run, scheduler, table
 
 
-def outcome(jobs: list[run.Job], slots: int = 2) -> tuple[bool, str]:
+def shell(name: str, script: str, *after: str, lane: str = "timed") -> scheduler.Job:
+    return scheduler.Job(name, lane, ["bash", "-c", script], after)
+
+
+def outcome(jobs: list[scheduler.Job], slots: int = 2) -> tuple[bool, str]:
     with contextlib.redirect_stdout(io.StringIO()) as output:
-        run.run(jobs, slots)
-        return run.report(jobs), output.getvalue()
+        scheduler.run(jobs, slots)
+        return scheduler.report(jobs), output.getvalue()
 
 
-class Runner(unittest.TestCase):
+class Scheduler(unittest.TestCase):
     def setUp(self):
         self.directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
 
@@ -48,13 +50,13 @@ class Runner(unittest.TestCase):
 
     def test_each_test_binary_runs_in_its_crate_with_cargos_environment(self):
         binary = self.directory / "binary"
-        binary.write_text('#!/bin/sh\necho "$(pwd -P) $WARREN ${PROPTEST_RNG_SEED:+seeded}"; exit 101\n')
+        binary.write_text('#!/bin/sh\necho "$(pwd -P) $WARREN ${PROPTEST_RNG_SEED:+seeded} $*"; exit 101\n')
         binary.chmod(0o755)
-        message = {"reason": "compiler-artifact", "manifest_path": str(run.ROOT / "client/Cargo.toml"),
+        message = {"reason": "compiler-artifact", "manifest_path": str(scheduler.ROOT / "client/Cargo.toml"),
                    "target": {"kind": ["lib"]}, "executable": str(binary)}
         messages = "\n".join(json.dumps(message | {"profile": {"test": test}}) for test in (True, False))
-        for output, expected in [(messages, [f"{run.ROOT}/client path seeded\n"]), ("", [])]:
-            _, compiler = run.plan(["rust"], "path")
+        for output, expected in [(messages, [f"{scheduler.ROOT}/client path seeded pattern\n"]), ("", [])]:
+            _, compiler = run.plan({"rust-tests": []}, run.Settings("path", "pattern"))
             compiler.command = ["echo", output]
             jobs = [shell("build", "true"), compiler]
             self.assertFalse(outcome(jobs)[0])
@@ -66,5 +68,52 @@ class Runner(unittest.TestCase):
         doctests = ["/// ```", "    //! - ~~~rust", "///     run();", '#[doc = include_str!("a.md")]', "/** text */"]
         for source in ["/// Only `text`.", *doctests]:
             (self.directory / "module.rs").write_text(source + "\n")
-            command = [run.ROOT / "tests/suites/rustdoc.sh", "--test", self.directory / "lib.rs"]
+            command = [scheduler.ROOT / "tests/suites/rustdoc.sh", "--test", self.directory / "lib.rs"]
             self.assertEqual(subprocess.run(command, env=environment, check=False).returncode, source in doctests, source)
+
+
+class Selection(unittest.TestCase):
+    def setUp(self):
+        self.log = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "log"
+        self.log.touch()
+        note = lambda text: f'echo {text} "$@" >>{self.log}'
+        suites = [table.Suite("build", "", "", [f"echo built >>{self.log}"], after=()),
+                  table.Suite("good", "", "", [note("one $WARREN"), note("two $SIZE")], {"SIZE": "3"}),
+                  table.Suite("bad", "", "", ["false && true", note("three")], after=())]
+        self.enterContext(mock.patch.dict(table.SUITES, {suite.name: suite for suite in suites}))
+        self.enterContext(mock.patch.object(table, "BUILDS", suites[:1]))
+        self.enterContext(contextlib.redirect_stdout(io.StringIO()))
+        self.enterContext(mock.patch.object(subprocess, "run", functools.partial(subprocess.run, stdout=subprocess.DEVNULL)))
+
+    def outcome(self, *names: str, **settings) -> tuple[bool, list[str]]:
+        return run.run(list(names), run.Settings("binary", **settings)), self.log.read_text().splitlines()
+
+    def test_commands_run_after_the_build_with_their_environment(self):
+        self.assertEqual(self.outcome("good"), (True, ["built", "one binary", "two 3"]))
+
+    def test_a_failed_command_stops_the_run(self):
+        self.assertEqual(self.outcome("bad", "good"), (False, []))
+
+    def test_the_filter_selects_the_command_that_gets_the_options(self):
+        self.assertEqual(self.outcome("good", filter="echo two", options=["--fast"]), (True, ["built", "two 3 --fast"]))
+
+    def test_the_filter_selects_unittest_cases_by_id(self):
+        [command] = run.commands_of(table.SUITES["runner"], run.Settings("binary", "Scheduler.test_a_killed"))
+        self.assertEqual(command, '"$PYTHON" -m unittest tests.suites.test_run.Scheduler.test_a_killed_job_fails "$@"')
+
+    def test_an_empty_selection_is_an_error(self):
+        self.assertRaisesRegex(run.UsageError, "try kafka", self.outcome, "kafak")
+        self.assertRaisesRegex(run.UsageError, "matches", self.outcome, "good", filter="no such command")
+
+
+class Table(unittest.TestCase):
+    def test_names_are_unique_and_groups_resolve(self):
+        self.assertEqual(len({*table.SUITES, *table.GROUPS}), sum(map(len, table.SECTIONS.values())) + len(table.GROUPS))
+        self.assertTrue(run.resolve(list(table.GROUPS)))
+
+    def test_make_test_runs_every_test_module(self):
+        commands = [command for suite in table.TEST for command in suite.commands if isinstance(command, table.Unittest)]
+        modules = {name for command in commands for name in run.names_of(command)}
+        # The commands for these directories find the modules themselves.
+        paths = [path for path in scheduler.ROOT.glob("tests/*/test_*.py") if path.parent.name not in ("docs", "drop_in")]
+        self.assertEqual({f"tests.{path.parent.name}.{path.stem}" for path in paths} - modules, set())

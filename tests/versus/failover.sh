@@ -1,16 +1,10 @@
 #!/bin/bash
 # What clients notice when a queue's leader is killed or frozen: Warren beside
 # RabbitMQ's mirrored classic and quorum queues, three nodes each, one table.
-# Usage: failover.sh WARREN [kill|freeze]...    RABBITMQ="4.2 3.10" selects the versions
+# Usage: failover.sh [kill|freeze]...    RABBITMQ="4.2 3.10" selects the versions
 set -euo pipefail
-
-warren=$(realpath "$1")
-shift
+source tests/support/rabbitmq.sh
 [[ $# -gt 0 ]] || set -- kill freeze
-here=$(cd "$(dirname "$0")" && pwd)
-# shellcheck source=tests/versus/rabbitmq.sh
-source "$here/rabbitmq.sh"
-python=$("$here/../pika/python.sh")
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/versus.XXXXXX")
 clean_up() {
@@ -19,7 +13,7 @@ clean_up() {
         if [[ -s $pid ]]; then kill -CONT "$(cat "$pid")" 2>/dev/null || true; fi
     done
     for cluster in "$work"/warren*; do
-        if [[ -d $cluster ]]; then "$warren" cluster down --data "$cluster" >/dev/null || true; fi
+        if [[ -d $cluster ]]; then "$WARREN" cluster down --data "$cluster" >/dev/null || true; fi
     done
     rm -rf "$work"
 }
@@ -39,21 +33,21 @@ beside() (
         uris+=("$(rabbitmq_uri "$n")")
         pids+=("$rabbitmq_dir/pid$n")
     done
-    "$python" "$here/failover.py" "RabbitMQ $1, $kind" --fault "$2" --queue "$kind-failover" --type "$3" \
+    "$PYTHON" tests/versus/failover.py "RabbitMQ $1, $kind" --fault "$2" --queue "$kind-failover" --type "$3" \
         --uris "$(list "${uris[@]}")" --pids "$(list "${pids[@]}")" >>"$work/table"
 )
 
 # ours NAME FAULT [OPTION OF failover.py]: on three fresh Warren nodes.
 ours() {
     local data=$work/warren-$2${3:-} uris=() pids=()
-    "$warren" cluster up --data "$data" --nodes 3 --amqp-port 0 --http-port 0 --detach >/dev/null
+    "$WARREN" cluster up --data "$data" --nodes 3 --amqp-port 0 --http-port 0 --detach >/dev/null
     for n in 1 2 3; do
         uris+=("amqp://guest:guest@$(sed -n '/^\[amqp\]/,/^\[/s/^listen = "\(.*\)"/\1/p' "$data/node-$n/config.toml")")
         pids+=("$data/node-$n/pid")
     done
-    "$python" "$here/failover.py" "$1" --fault "${@:2}" \
+    "$PYTHON" tests/versus/failover.py "$1" --fault "${@:2}" \
         --uris "$(list "${uris[@]}")" --pids "$(list "${pids[@]}")" >>"$work/table"
-    "$warren" cluster down --data "$data" >/dev/null
+    "$WARREN" cluster down --data "$data" >/dev/null
 }
 
 for fault in "$@"; do

@@ -2,15 +2,14 @@
 # Runs three nodes of RabbitMQ 4.2 with MQTT for mqtt.py, until the standard input ends. Prints their ports on 127.0.0.2.
 # Usage: mqtt-rabbitmq.sh DIRECTORY [LINES OF rabbitmq.conf]
 set -euo pipefail
-source "$(dirname "$0")/rabbitmq.sh"
+source tests/support/rabbitmq.sh
 
 # A regular stop would first remove the queues of thousands of connections.
 trap 'rabbitmq_signal KILL 2>/dev/null || true; rabbitmq_stop' EXIT
 trap 'exit 130' INT TERM
 rabbitmq_plugins=rabbitmq_mqtt
 rabbitmq_erlang_flags="+Q 262144"
-# The nodes share this file, so each serves MQTT at the number of its AMQP port on another loopback address.
-rabbitmq_config="mqtt.listeners.tcp.1 = 127.0.0.2:\$(RABBITMQ_NODE_PORT)
+rabbitmq_config="mqtt.listeners.tcp.1 = $rabbitmq_second_listener
 mqtt.durable_queue_type = quorum
 mqtt.prefetch = 1000
 mqtt.tcp_listen_options.backlog = 4096

@@ -30,7 +30,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
-from cluster import WARREN, Cluster, Node, eventually, free_port
+from tests.support.cluster import WARREN, Cluster, eventually, free_port
 
 HERE = pathlib.Path(__file__).parent
 SCENARIOS = ("qos1", "fan-out", "idle")
@@ -61,16 +61,11 @@ def uri(port: int, host: str = "127.0.0.1") -> str:
     return f"mqtt://guest:guest@{host}:{port}"
 
 
-def mqtt_port(node: Node) -> int:
-    listeners = lambda: (it for it in node.get("/api/overview")["listeners"] if it["node"] == node.name)
-    return eventually("listening", lambda: next((it["port"] for it in listeners() if it["protocol"] == "mqtt"), None))
-
-
 @contextlib.contextmanager
 def warren(_is_idle: bool) -> Iterator[Broker]:
-    with Cluster(None, 3, None, 'mqtt.listen="127.0.0.1:0"', "mqtt.prefetch=1000", "amqp.max-connections=1000000") as cluster:
+    with Cluster('mqtt.listen="127.0.0.1:0"', "mqtt.prefetch=1000", "amqp.max-connections=1000000") as cluster:
         queues = lambda: cluster.nodes[0].get("/api/queues?vhost=%2F")
-        yield Broker([uri(mqtt_port(node)) for node in cluster.nodes], [int((node.folder / "pid").read_text()) for node in cluster.nodes],
+        yield Broker([uri(port) for port in cluster.listeners("mqtt")], [int((node.folder / "pid").read_text()) for node in cluster.nodes],
                      lambda: any(it["name"].startswith("mqtt-subscription-") and len(it["in_sync"]) == 3 for it in queues()))
 
 

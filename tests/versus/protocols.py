@@ -13,8 +13,8 @@ import statistics
 import subprocess
 import sys
 
-from artemis import artemis
-from cluster import WARREN, Cluster, eventually
+from tests.support.artemis import artemis
+from tests.support.cluster import WARREN, Cluster
 
 PROTOCOLS = {"amqp091": "AMQP 0-9-1", "amqp10": "AMQP 1.0", "stomp": "STOMP"}
 SIZES = {100: "100 B", 1024: "1 KiB"}
@@ -59,13 +59,11 @@ def main() -> None:
     given = parser.parse_args()
     common = ["--duration", given.duration, "--warm-up", given.warm_up, *(["--rate", given.rate] if given.rate else [])]
     results = collections.defaultdict(list)
-    with Cluster(None, 3, None, 'stomp.listen="127.0.0.1:0"') as cluster, artemis(("-Xmx2g",)) as artemis_port:
+    with Cluster('stomp.listen="127.0.0.1:0"') as cluster, artemis(("-Xmx2g",)) as artemis_port:
         node = cluster.nodes[0]
-        listeners = lambda: [it for it in node.get("/api/overview")["listeners"] if it["node"] == node.name]
-        [stomp_port] = eventually("listening", lambda: [it["port"] for it in listeners() if it["protocol"] == "stomp"])
         uri = "{}://guest:guest@127.0.0.1:{}".format
         brokers = {
-            "Warren": replicated(uri("amqp", node.port), uri("stomp", stomp_port)),
+            "Warren": replicated(uri("amqp", node.port), uri("stomp", node.listener("stomp"))),
             "RabbitMQ": replicated(given.rabbitmq_amqp, given.rabbitmq_stomp),
             "Artemis": {protocol: ["--uri", uri(scheme, artemis_port), "--predeclared"]
                         for protocol, scheme in (("amqp10", "amqp"), ("stomp", "stomp"))},

@@ -1,7 +1,7 @@
 """How fast a shovel moves 1 KiB messages from one durable, mirrored queue of a broker
 to another, beside a consumer and a publisher that do the same (`warren bench
 --move`): for both a message leaves the one queue when the other has confirmed it.
-Warren and RabbitMQ in turn; medians of several rounds. shovel.sh starts the brokers.
+Warren and RabbitMQ in turn; medians of several rounds. shovel.sh starts RabbitMQ.
 """
 
 import argparse
@@ -13,6 +13,7 @@ import subprocess
 import time
 
 import pika
+from tests.support.cluster import WARREN, Cluster
 
 # Mirrored by the policy that RabbitMQ is given. `warren bench` numbers its queues.
 PREFIX, TARGET = "mirrored-from", "mirrored-to"
@@ -78,22 +79,19 @@ class Broker:
         subprocess.run(self.take_down, check=True, stdout=subprocess.DEVNULL)
 
 
-def main() -> None:
+def main(cluster: Cluster) -> None:
     """Measures and prints."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--warren", required=True, help="the program")
-    parser.add_argument("--ours", required=True, help="Warren's AMQP URI")
-    parser.add_argument("--node", required=True, help="and its management API")
     parser.add_argument("--rabbitmq", required=True, help="RabbitMQ's AMQP URI")
     parser.add_argument("--rabbitmqctl", required=True, help="and its rabbitmqctl")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    parameters, ctl = [options.warren, "parameters"], options.rabbitmqctl
-    which, node = ["shovel", "speed"], ["--node", options.node]
+    parameters, ctl = [WARREN, "parameters"], options.rabbitmqctl
+    which, node = ["shovel", "speed"], ["--node", cluster.nodes[0].http]
     brokers = [
-        Broker(options.warren, "Warren", options.ours, 400_000,
+        Broker(WARREN, "Warren", f"amqp://guest:guest@127.0.0.1:{cluster.nodes[0].port}", 400_000,
                [*parameters, "set", *which, SHOVEL, *node], [*parameters, "clear", *which, *node]),
-        Broker(options.warren, "RabbitMQ", options.rabbitmq, 20_000,
+        Broker(WARREN, "RabbitMQ", options.rabbitmq, 20_000,
                [ctl, "set_parameter", *which, SHOVEL], [ctl, "clear_parameter", *which]),
     ]
     rates = collections.defaultdict(list)
@@ -114,4 +112,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with Cluster() as started:
+        main(started)

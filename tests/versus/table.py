@@ -1,5 +1,5 @@
 """Measures brokers in turn with the same loads, and prints medians with ratios. Each has the machine to
-itself: the others are down, or stand still. run.sh starts RabbitMQ for it.
+itself: the others are down, or stand still. table.sh starts RabbitMQ for it.
 
     table.py WARREN --beside OTHER_BUILD --only awaited small
 
@@ -23,8 +23,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-import limits
 import pika
+from tests.versus import limits
 
 RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "processors")
 WRITTEN = "bytes written per byte and node"

@@ -3,11 +3,24 @@
 import functools
 import re
 
-from product import declared, helpers, variants
-from row import ACCESS, HIDDEN, OK, Refused, Row, configure, everything, once, read, require, topic, write
-from tenant import PASSWORD, PAYLOAD, USER
-
-wire, jms = helpers("amqp10/wire", "amqp10/test_jms")
+from tests.amqp10 import test_jms as jms
+from tests.amqp10 import wire
+from tests.authorization.protocols.product import declared, variants
+from tests.authorization.protocols.row import (
+    ACCESS,
+    HIDDEN,
+    OK,
+    Refused,
+    Row,
+    configure,
+    everything,
+    once,
+    read,
+    require,
+    topic,
+    write,
+)
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
 
 SOURCES = "broker/protocols/amqp10/src"
 FORBIDDEN, NOT_FOUND, INVALID = (f"detach amqp:{it}" for it in ("unauthorized-access", "not-found", "invalid-field"))

@@ -5,9 +5,13 @@ from collections.abc import Callable, Iterator
 from types import ModuleType
 from typing import NamedTuple
 
-from cluster import NotYet, eventually
-from row import OK, Need, Refused, Row
-from tenant import Tenant
+from tests.authorization.protocols.row import OK, Need, Refused, Row
+from tests.authorization.protocols.tenant import Tenant
+from tests.support.cluster import NotYet, eventually
+
+
+def name_of(protocol: ModuleType) -> str:
+    return protocol.__name__.rpartition(".")[2]
 
 
 class Cell(NamedTuple):
@@ -22,7 +26,7 @@ class Cell(NamedTuple):
     def __str__(self) -> str:
         column = ("with only " + (", ".join(map(str, self.granted)) or "access") if self.granted is not None
                   else f"without {self.missing}" if self.missing else "from another vhost")
-        return f"{self.protocol.__name__} {self.row.name} {column}"
+        return f"{name_of(self.protocol)} {self.row.name} {column}"
 
     def state(self, tenant: Tenant) -> dict:
         return tenant.state() | (self.protocol.state(tenant) if hasattr(self.protocol, "state") else {})

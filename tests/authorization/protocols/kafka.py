@@ -3,10 +3,34 @@
 import functools
 import struct
 
-import kafka_requests as k
-from kafka_requests import END, ONE, G, S, T, array, call, compact, pack, partition, string
-from row import ACCESS, HIDDEN, OK, Refused, Row, anything, configure, read, require, topic, write
-from tenant import PAYLOAD
+from tests.authorization.protocols import kafka_requests as k
+from tests.authorization.protocols.kafka_requests import (
+    END,
+    ONE,
+    G,
+    S,
+    T,
+    array,
+    call,
+    compact,
+    pack,
+    partition,
+    string,
+)
+from tests.authorization.protocols.row import (
+    ACCESS,
+    HIDDEN,
+    OK,
+    Refused,
+    Row,
+    anything,
+    configure,
+    read,
+    require,
+    topic,
+    write,
+)
+from tests.authorization.protocols.tenant import PAYLOAD
 
 FORBIDDEN_TOPIC, UNKNOWN_TOPIC = "TOPIC_AUTHORIZATION_FAILED", "UNKNOWN_TOPIC_OR_PARTITION"
 UNKNOWN_ID, UNKNOWN_MEMBER = "UNKNOWN_TOPIC_ID", "UNKNOWN_MEMBER_ID"

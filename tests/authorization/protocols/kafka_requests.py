@@ -2,12 +2,12 @@
 
 import struct
 
-from cluster import NotYet, eventually
-from product import declared, helpers
-from row import Refused, once, require
-from tenant import PASSWORD, PAYLOAD, USER
+from tests.authorization.protocols.product import declared
+from tests.authorization.protocols.row import Refused, once, require
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
+from tests.kafka import wire
+from tests.support.cluster import NotYet, eventually
 
-(wire,) = helpers("kafka/wire")
 string, array = wire.string, wire.array
 
 KEYS = {name: int(key) for name, key in declared("proto/kafka/src/messages/*.rs", r"api!\((\w+) = (\d+)")}

@@ -2,11 +2,26 @@
 
 import functools
 
-from product import declared, helpers
-from row import ACCESS, HIDDEN, OK, Refused, Row, configure, everything, once, read, require, topic, write
-from tenant import PASSWORD, PAYLOAD, USER
+from tests.authorization.protocols.product import declared
+from tests.authorization.protocols.row import (
+    ACCESS,
+    HIDDEN,
+    OK,
+    Refused,
+    Row,
+    configure,
+    everything,
+    once,
+    read,
+    require,
+    topic,
+    write,
+)
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
+from tests.mqtt import client as mqtt
+from tests.mqtt import packets
+from tests.stomp import wire
 
-wire, mqtt, packets = helpers("stomp/wire", "mqtt/client", "mqtt/packets")
 Kind = packets.Kind
 
 FROM_SERVER = {"CONNACK", "SUBACK", "UNSUBACK", "PINGRESP"}

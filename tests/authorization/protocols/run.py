@@ -1,4 +1,4 @@
-"""The authorization matrix of Kafka, the stream protocol, MQTT, STOMP and AMQP 1.0. ../run.sh starts this script.
+"""The authorization matrix of Kafka, the stream protocol, MQTT, STOMP and AMQP 1.0.
 
 Each protocol's module has `ROWS`, and `operations`, which asks the product for the operations that need a row.
 """
@@ -9,15 +9,11 @@ import signal
 import sys
 import traceback
 
-import amqp10
-import kafka
-import mqtt
-import stomp
-import stream
-from api import Endpoint, Request
-from cells import Cell, cells
-from cluster import Cluster, eventually
-from tenant import EVERYTHING, PASSWORD, USER, Tenant
+from tests.authorization.api import Endpoint, Request
+from tests.authorization.protocols import amqp10, kafka, mqtt, stomp, stream
+from tests.authorization.protocols.cells import Cell, cells, name_of
+from tests.authorization.protocols.tenant import EVERYTHING, PASSWORD, USER, Tenant
+from tests.support.cluster import Cluster, eventually
 
 PROTOCOLS = (kafka, stream, mqtt, stomp, amqp10)
 LISTENERS = ("kafka", "stream", "mqtt", "stomp")
@@ -49,7 +45,7 @@ class Matrix:
         with self.api() as api, Tenant(api, self.ports) as tenant:
             offered = protocol.operations(tenant)
         covered = {operation for row in protocol.ROWS for operation in row.operations}
-        return [f"{protocol.__name__} {name}: {'has no row' if name in offered else 'is not an operation'}"
+        return [f"{name_of(protocol)} {name}: {'has no row' if name in offered else 'is not an operation'}"
                 for name in sorted(offered ^ covered)]
 
     def problem(self, cell: Cell) -> str | None:
@@ -66,11 +62,11 @@ def main(words: list[str]) -> None:
     # The node is detached, so it must also be stopped when this process is terminated.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     rows = [(protocol, row) for protocol in PROTOCOLS for row in protocol.ROWS
-            if not words or any(word in f"{protocol.__name__} {row.name}" for word in words)]
+            if not words or any(word in f"{name_of(protocol)} {row.name}" for word in words)]
     if not rows:
         sys.exit(f"no row has any of these in its name: {', '.join(words)}")
     chosen = [cell for protocol, row in rows for cell in cells(protocol, row)]
-    with Cluster(None, 1, None, *SETTINGS) as cluster, concurrent.futures.ThreadPoolExecutor(THREADS) as pool:
+    with Cluster(*SETTINGS, nodes=1) as cluster, concurrent.futures.ThreadPoolExecutor(THREADS) as pool:
         matrix = Matrix(cluster)
         problems = [problem for protocol in PROTOCOLS for problem in matrix.uncovered(protocol)]
         problems += filter(None, pool.map(matrix.problem, chosen))

@@ -2,11 +2,10 @@
 
 import functools
 
-from product import declared, helpers, variants
-from row import ACCESS, OK, Row, configure, everything, once, read, require, topic, write
-from tenant import PASSWORD, PAYLOAD, USER
-
-(wire,) = helpers("stomp/wire")
+from tests.authorization.protocols.product import declared, variants
+from tests.authorization.protocols.row import ACCESS, OK, Row, configure, everything, once, read, require, topic, write
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
+from tests.stomp import wire
 
 FROM_SERVER = {"CONNECTED", "MESSAGE", "RECEIPT", "ERROR"}
 WITH_DESTINATION = {"SEND", "SUBSCRIBE"}

@@ -2,13 +2,13 @@
 
 import functools
 
-import kafka_requests
-from cluster import eventually
-from product import declared, helpers
-from row import ACCESS, OK, Row, configure, once, read, require, write
-from tenant import PASSWORD, PAYLOAD, USER
+from tests.authorization.protocols import kafka_requests
+from tests.authorization.protocols.product import declared
+from tests.authorization.protocols.row import ACCESS, OK, Row, configure, once, read, require, write
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
+from tests.stream import wire
+from tests.support.cluster import eventually
 
-(wire,) = helpers("stream/wire")
 u8, u16, u64 = wire.u8, wire.u16, wire.u64
 
 FROM_SERVER = {"PublishConfirm", "PublishError", "Deliver", "MetadataUpdate"}

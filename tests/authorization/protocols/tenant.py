@@ -4,8 +4,8 @@ import contextlib
 import itertools
 import re
 
-from api import Endpoint, Request
-from row import ACCESS, Need
+from tests.authorization.api import Endpoint, Request
+from tests.authorization.protocols.row import ACCESS, Need
 
 USER, PASSWORD = "app", "secret"
 VERBS = ("configure", "write", "read")

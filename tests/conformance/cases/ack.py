@@ -1,8 +1,7 @@
 """Acknowledging, rejecting, recovering: what comes back, in which order, and wrong tags."""
 
-from trial import Trial, case
-
-from cases.consume import filled
+from tests.conformance.cases.consume import filled
+from tests.conformance.trial import Trial, case
 
 
 def shown(events: list) -> list:

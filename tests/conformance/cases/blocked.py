@@ -1,6 +1,6 @@
 """Publishers that are held back when memory runs out. It changes something for all."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 @case(alone=True)

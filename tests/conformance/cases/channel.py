@@ -1,7 +1,7 @@
 """Channels: opening, closing, numbers, flow, and what is no method of a client."""
 
-import wire
-from trial import Trial, case
+from tests.conformance import wire
+from tests.conformance.trial import Trial, case
 
 
 @case

@@ -1,7 +1,7 @@
 """Connections: negotiation, authentication, and what ends one."""
 
-import wire
-from trial import Trial, case
+from tests.conformance import wire
+from tests.conformance.trial import Trial, case
 
 
 def shake(t: Trial, **how):

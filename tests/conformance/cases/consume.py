@@ -1,7 +1,7 @@
 """Consuming: tags, prefetch, priorities, exclusive and single active consumers, and being cancelled."""
 
-from trial import Trial, case
-from wire import Typed
+from tests.conformance.trial import Trial, case
+from tests.conformance.wire import Typed
 
 
 def filled(t: Trial, *bodies, **how) -> tuple:

@@ -1,6 +1,6 @@
 """Dead-lettering: why, where to, and what the message tells of it."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 def deaths(t: Trial, queue: str, count: int) -> list:

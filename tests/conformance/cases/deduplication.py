@@ -1,7 +1,7 @@
 """De-duplicating exchanges, which RabbitMQ has by a plugin that Debian does not package: what
 must be seen is said here."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 ONCE = {"x-cache-size": 1000}
 

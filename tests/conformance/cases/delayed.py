@@ -3,7 +3,7 @@ must be seen is said here."""
 
 import time
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 def delaying(t: Trial, kind="direct") -> tuple:

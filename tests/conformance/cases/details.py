@@ -1,6 +1,6 @@
 """What frameworks ask for out of habit, and RabbitMQ takes in its own way."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 @case

@@ -1,6 +1,6 @@
 """What the broker tells of itself as messages: events, its log, and copies of all messages."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 from .management import user, vhost
 

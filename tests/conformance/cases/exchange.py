@@ -1,7 +1,7 @@
 """Exchanges: declaring, deleting, binding, and how each type routes."""
 
-from trial import Trial, case
-from wire import Typed
+from tests.conformance.trial import Trial, case
+from tests.conformance.wire import Typed
 
 
 @case

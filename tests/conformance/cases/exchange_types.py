@@ -1,6 +1,6 @@
 """The exchange types `x-local-random`, `x-modulus-hash` and `x-recent-history`."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 LOCAL = {"x-queue-leader-locator": "client-local"}
 

@@ -1,9 +1,8 @@
 """Lengths: by messages and by bytes, with each overflow."""
 
-from trial import Trial, case
-
-from cases.deadletter import deaths
-from cases.publish import acks, until_acked
+from tests.conformance.cases.deadletter import deaths
+from tests.conformance.cases.publish import acks, until_acked
+from tests.conformance.trial import Trial, case
 
 
 @case

@@ -4,7 +4,7 @@ hold; RabbitMQ's fields about Erlang's processes are in none of the lists here."
 
 from urllib.parse import quote
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 ROOT = "%2F"
 

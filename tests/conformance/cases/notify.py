@@ -1,6 +1,6 @@
 """Publishers hear what becomes of their messages."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 def told(t: Trial, queue: str, count: int) -> list:

@@ -1,7 +1,7 @@
 """On one channel things happen in order, and an answer means that it is done, for every
 client at every node. Nothing here waits until something is so: it has to be so at once."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 # Often enough that what is only nearly always so shows.
 TURNS = 12

@@ -1,6 +1,6 @@
 """What a user may do: configure, write, read, and topics."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 @case

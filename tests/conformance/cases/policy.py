@@ -1,6 +1,6 @@
 """Policy keys, and the queue types that they apply to."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 from .management import vhost
 from .stream import STREAM, offsets, reader

@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 import tempfile
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 from .management import vhost
 

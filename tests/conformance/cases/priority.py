@@ -1,6 +1,6 @@
 """Priorities of messages."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 def ranked(t: Trial, levels: int, *messages, arguments=None) -> tuple:

@@ -2,10 +2,10 @@
 
 import hashlib
 
-import wire
-from client import Event
-from trial import Trial, case
-from wire import Typed
+from tests.conformance import wire
+from tests.conformance.client import Event
+from tests.conformance.trial import Trial, case
+from tests.conformance.wire import Typed
 
 ALL = {"content_type": "text/plain", "content_encoding": "utf-8", "delivery_mode": 2, "priority": 3, "correlation_id": "c",
        "reply_to": "r", "message_id": "m", "timestamp": 1700000000, "type": "t", "user_id": "guest",

@@ -1,7 +1,7 @@
 """Queues: declaring, equivalence, names, exclusive and auto-delete ones, deleting, purging."""
 
-from trial import Trial, case
-from wire import Typed
+from tests.conformance.trial import Trial, case
+from tests.conformance.wire import Typed
 
 
 @case

@@ -1,6 +1,6 @@
 """Quorum queues: priorities, delivery limits, dead-letter strategies and group size."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 QUORUM = {"x-queue-type": "quorum"}
 

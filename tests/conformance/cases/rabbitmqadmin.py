@@ -1,14 +1,13 @@
 """RabbitMQ's own tool for scripts: every subcommand, with what it prints and how it ends."""
 
 import json
-import os
 import shutil
 import subprocess
 import tempfile
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
-PROGRAM = os.environ.get("RABBITMQADMIN", "rabbitmqadmin")
+PROGRAM = "rabbitmqadmin"
 
 
 class Admin:

@@ -1,6 +1,6 @@
 """Direct reply-to, and requests and answers by ordinary queues."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 REPLIES = "amq.rabbitmq.reply-to"
 

@@ -3,7 +3,7 @@
 
 import time
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 PAUSE = 0.7
 

@@ -1,7 +1,7 @@
 """How topic, headers, direct and consistent-hash exchanges choose, and alternate exchanges."""
 
-from trial import Trial, case
-from wire import Typed
+from tests.conformance.trial import Trial, case
+from tests.conformance.wire import Typed
 
 
 def reached(t: Trial, kind: str, bindings: list, messages: list, arguments=None):

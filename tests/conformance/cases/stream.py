@@ -1,6 +1,6 @@
 """Streams by AMQP: consuming from an offset, as often as one likes."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 STREAM = {"x-queue-type": "stream"}
 

@@ -1,6 +1,6 @@
 """Delivery acknowledgement timeouts of a queue."""
 
-from trial import Trial, case
+from tests.conformance.trial import Trial, case
 
 
 def held(t: Trial, base: str, kind: str, argument: int | None = None, policy: int | None = None):

@@ -2,9 +2,8 @@
 
 import time
 
-from trial import Trial, case
-
-from cases.consume import filled
+from tests.conformance.cases.consume import filled
+from tests.conformance.trial import Trial, case
 
 
 def expired(t: Trial, queue: str, expected: int = 0):

@@ -1,8 +1,7 @@
 """Transactions: what happens at commit, at rollback, and what is not part of them."""
 
-from trial import Trial, case
-
-from cases.consume import filled
+from tests.conformance.cases.consume import filled
+from tests.conformance.trial import Trial, case
 
 
 def begun(t: Trial) -> tuple:

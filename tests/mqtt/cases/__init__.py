@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from packets import V3, V5, Kind
+from tests.mqtt.packets import V3, V5, Kind
 
 
 class Case(NamedTuple):

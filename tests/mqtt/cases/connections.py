@@ -3,10 +3,10 @@
 import contextlib
 import time
 
-import packets
-from brokers import LOGIN, same
-from packets import V3, Kind, packet
-from wire import BINARY, TEXT, Closed
+from tests.mqtt import packets
+from tests.mqtt.brokers import LOGIN, same
+from tests.mqtt.packets import V3, Kind, packet
+from tests.stomp.wire import BINARY, TEXT, Closed
 
 from . import assert_closes, case
 

@@ -2,9 +2,9 @@
 
 import time
 
-import packets
-from brokers import same
-from packets import Kind
+from tests.mqtt import packets
+from tests.mqtt.brokers import same
+from tests.mqtt.packets import Kind
 
 from . import assert_closes, case
 

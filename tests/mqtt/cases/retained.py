@@ -1,7 +1,7 @@
 """Retained messages. `subscriptions.filters_match_level_by_level` covers their matching."""
 
-from brokers import same
-from client import RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, RETAINED_NEVER
+from tests.mqtt.brokers import same
+from tests.mqtt.client import RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, RETAINED_NEVER
 
 from . import case
 

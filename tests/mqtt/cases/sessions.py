@@ -2,8 +2,8 @@
 
 import time
 
-from brokers import same
-from packets import Kind
+from tests.mqtt.brokers import same
+from tests.mqtt.packets import Kind
 
 from . import case
 

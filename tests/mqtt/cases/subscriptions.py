@@ -2,11 +2,11 @@
 
 import contextlib
 
-import packets
-from brokers import same
-from client import NO_LOCAL
-from packets import Kind
-from wire import Closed
+from tests.mqtt import packets
+from tests.mqtt.brokers import same
+from tests.mqtt.client import NO_LOCAL
+from tests.mqtt.packets import Kind
+from tests.stomp.wire import Closed
 
 from . import assert_closes, case
 

@@ -1,0 +1,30 @@
+#!/bin/bash
+# Checks the Helm chart, the Kubernetes manifests and the Compose files with their own tools, and runs the rendered chart.
+set -euo pipefail
+
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/warren/manifest-tools
+if [[ ! -x $tools/python/bin/kubernetes-validate ]]; then
+    micromamba create --quiet --yes --prefix "$tools" --channel conda-forge kubernetes-helm docker-compose
+    python3 -m venv "$tools/python"
+    "$tools/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate==1.37.0
+fi
+PATH=$tools/bin:$PATH
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+for file in deploy/container/compose.yaml tests/drop_in/setups/*/compose.yaml; do
+    docker-compose --file "$file" config --quiet
+done
+
+chart=deploy/helm/warren
+values=tests/drop_in/chart-values.yaml
+helm lint --strict "$chart" --values "$values"
+helm template warren "$chart" --set image.repository=warren >"$work/default.yaml"
+helm template shop "$chart" --values "$values" >"$work/custom.yaml"
+if helm template shop "$chart" --values "$values" --set replica=5 &>/dev/null; then
+    echo "the chart accepts an unknown value" >&2
+    exit 1
+fi
+"$tools/python/bin/kubernetes-validate" --strict "$work"/*.yaml deploy/kubernetes/warren.yaml tests/drop_in/setups/statefulset.yaml
+
+RENDERED=$work tests/drop_in/in_namespaces.sh tests.drop_in.chart

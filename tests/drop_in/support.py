@@ -1,0 +1,148 @@
+"""The images under test, and a test case with a network and clients. Running this file builds the images."""
+
+import base64
+import contextlib
+import functools
+import json
+import os
+import pathlib
+import socket
+import tempfile
+import unittest
+import urllib.error
+import urllib.request
+from collections.abc import Collection, Iterator
+
+import pika
+from pika.adapters.blocking_connection import BlockingChannel
+from tests.drop_in.engine.compose import Project
+from tests.drop_in.engine.containers import TIMEOUT, Container, Network, Spec, eventually
+from tests.drop_in.engine.images import Builder, Image
+from tests.drop_in.engine.kubernetes import StatefulSet
+
+HERE = pathlib.Path(__file__).resolve().parent
+REPOSITORY = HERE.parents[1]
+WORK = pathlib.Path(os.environ["WORK"])
+# The setups name RabbitMQ's image, and the tests provide another image under that name.
+RABBITMQ = "rabbitmq:management"
+IS_WARREN = (WORK / "program").exists()
+WITHOUT_SYSTEMD = "apt-get purge --yes --auto-remove systemd systemd-sysv && sed -i /^systemd/d /etc/passwd /etc/shadow /etc/group /etc/gshadow"
+GUEST = ("guest", "guest")
+STARTED = "Server startup complete"
+warren_only = unittest.skipUnless(IS_WARREN, "RabbitMQ 3.10 from Debian cannot run this")
+
+
+@functools.cache
+def builder() -> Builder:
+    """A builder that knows the images by the names that setups use."""
+    images = {"program": Image((WORK / "program",))}
+    made = Builder(images, pathlib.Path(os.environ["LAYERS"]), WORK / "layers")
+    # The base must be this machine's release, because the binary is linked against its libraries.
+    debian = Image((pathlib.Path(os.environ["DEBIAN"]),))
+    images["debian:bookworm-slim"] = made.run(debian, WITHOUT_SYSTEMD)
+    if IS_WARREN:
+        dockerfile = REPOSITORY / "deploy/container/Dockerfile"
+        images |= {"warren": made.build(dockerfile, REPOSITORY), RABBITMQ: made.build(dockerfile, REPOSITORY, "rabbitmq")}
+    else:
+        images[RABBITMQ] = made.build(HERE / "rabbitmq.Dockerfile", REPOSITORY)
+    return made
+
+
+class Case(unittest.TestCase):
+    """Prints the containers' logs if a test fails."""
+
+    def run(self, result):
+        problems = len(result.errors) + len(result.failures)
+        with tempfile.TemporaryDirectory(dir=WORK) as directory:
+            self.network = Network(pathlib.Path(directory))
+            try:
+                super().run(result)
+                if len(result.errors) + len(result.failures) > problems:
+                    for container in self.network.containers:
+                        print(f"--- the log of {container.host.hostname}", *container.log().splitlines()[-30:], sep="\n", flush=True)
+            finally:
+                self.network.close()
+
+    def compose(self, setup: str | pathlib.Path) -> Project:
+        """A directory in `setups`, or a path."""
+        return Project(HERE / "setups" / setup / "compose.yaml", builder(), self.network)
+
+    def apply(self, manifest: str) -> StatefulSet:
+        return StatefulSet(manifest, builder().images, self.network)
+
+    def start(self, image: str = RABBITMQ, **options) -> Container:
+        """`docker run --detach`."""
+        return Container(self.network.add_host(), Spec(builder().images[image], **options))
+
+    def wait_for_cluster(self, nodes: Collection[Container], login: tuple[str, str] = GUEST) -> None:
+        """Waits until each node reports that all of them are running. A node that waits for its peers is already healthy."""
+
+        def is_complete(node: Container) -> bool:
+            try:
+                if IS_WARREN:
+                    get(node, 15672, "/health")
+                return [other["running"] for other in api(node, "nodes", login)] == [True] * len(nodes)
+            except urllib.error.HTTPError as error:
+                error.close()
+                return False
+
+        for node in nodes:
+            eventually(f"{node.host.hostname} is in the cluster", lambda: is_complete(node))
+
+    def pass_message(self, sender: Container, receiver: Container | None = None, **options) -> None:
+        """Publishes with a confirm through one container, and receives through another."""
+        publish(sender, "greetings", b"hello", **options)
+        self.assertEqual(receive(receiver or sender, "greetings", **options), b"hello")
+
+
+def connect(container: Container, login: tuple[str, str] = GUEST, **options) -> pika.BlockingConnection:
+    """Connects from another host. Some health checks pass before the listener is open, so a refused connection is retried."""
+    defaults = {"credentials": pika.PlainCredentials(*login), "socket_timeout": TIMEOUT, "stack_timeout": TIMEOUT}
+    parameters = pika.ConnectionParameters(container.address, **defaults | options)
+    eventually(f"port {parameters.port} is open", lambda: is_open(container, parameters.port))
+    return pika.BlockingConnection(parameters)
+
+
+def is_open(container: Container, port: int) -> bool:
+    container.check_running()
+    with socket.socket() as probe:
+        return probe.connect_ex((container.address, port)) == 0
+
+
+@contextlib.contextmanager
+def channel(container: Container, **options) -> Iterator[BlockingChannel]:
+    """A channel with publisher confirms."""
+    with connect(container, **options) as connection:
+        opened = connection.channel()
+        opened.confirm_delivery()
+        yield opened
+
+
+def publish(container: Container, queue: str, body: bytes, **options) -> None:
+    with channel(container, **options) as opened:
+        opened.queue_declare(queue, durable=True)
+        opened.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2), mandatory=True)
+
+
+def receive(container: Container, queue: str, **options) -> bytes:
+    with channel(container, **options) as opened:
+        return eventually(f"{queue} has a message", lambda: opened.basic_get(queue, auto_ack=True)[2])
+
+
+def get(container: Container, port: int, path: str, login: tuple[str, str] = GUEST) -> str:
+    """The body of an HTTP response."""
+    eventually(f"port {port} is open", lambda: is_open(container, port))
+    # Warren answers urllib's default user agent in the format of its first release.
+    headers = {"User-Agent": "drop-in", "Authorization": f"Basic {base64.b64encode(':'.join(login).encode()).decode()}"}
+    request = urllib.request.Request(f"http://{container.address}:{port}{path}", headers=headers)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
+        return response.read().decode()
+
+
+def api(container: Container, path: str, login: tuple[str, str] = GUEST, port: int = 15672):
+    """A resource of the management API."""
+    return json.loads(get(container, port, f"/api/{path}", login))
+
+
+if __name__ == "__main__":
+    builder()

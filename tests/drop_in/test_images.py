@@ -1,0 +1,48 @@
+"""Warren's own image, with the Compose file and the manifest in deploy."""
+
+import pika
+from tests.drop_in.engine.containers import eventually
+from tests.drop_in.support import RABBITMQ, REPOSITORY, Case, connect, publish, receive, warren_only
+
+SECRET = """
+---
+kind: Secret
+metadata: {name: warren}
+stringData: {user: admin, password: from-the-secret, secret: 2Zq7l0yJm5cVxR8tHn3WbK6dPf9sGu1AeYo4TiLwC0Nh}
+"""
+
+
+@warren_only
+class Images(Case):
+    def test_both_images_have_ca_certificates(self):
+        for image in ("warren", RABBITMQ):
+            check = self.start(image, entrypoint=["test", "-s", "/etc/ssl/certs/ca-certificates.crt"])
+            self.assertEqual(check.wait(), 0, image)
+
+    def test_the_default_image_keeps_its_secure_defaults(self):
+        node = self.start("warren", read_only=True, capabilities=(), environment={"RABBITMQ_DEFAULT_PASS": "not-read"})
+        node.wait_until_healthy()
+        self.assertEqual(node.user(), 5672)
+        eventually("the node serves", lambda: node.try_exec("warren", "queues").returncode == 0)
+        with self.assertRaises(pika.exceptions.ProbableAuthenticationError):
+            connect(node)
+        node.stop()
+
+    def test_the_health_check_fails_without_a_node(self):
+        idle = self.start("warren", entrypoint=["sleep", "infinity"])
+        self.assertNotEqual(idle.try_exec(*idle.health_check).returncode, 0)
+
+    def test_compose_forms_a_cluster(self):
+        project = self.compose(REPOSITORY / "deploy/container").up()
+        nodes = [project[f"node-{number}"] for number in (1, 2, 3)]
+        self.wait_for_cluster(nodes)
+        self.pass_message(nodes[0], nodes[2])
+
+    def test_the_manifest_forms_a_cluster_that_survives_the_replacement_of_a_pod(self):
+        cluster = self.apply((REPOSITORY / "deploy/kubernetes/warren.yaml").read_text() + SECRET).up()
+        login = ("admin", "from-the-secret")
+        self.wait_for_cluster(cluster.pods.values(), login)
+        publish(cluster.pods[0], "orders", b"kept", login=login)
+        cluster.delete(0)
+        self.wait_for_cluster(cluster.up().pods.values(), login)
+        self.assertEqual(receive(cluster.pods[0], "orders", login=login), b"kept")

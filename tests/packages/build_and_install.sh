@@ -1,0 +1,28 @@
+#!/bin/bash
+# Builds the Debian packages and tests them on machines made of namespaces.
+set -euo pipefail
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+packages=$(deploy/debian/build.sh "$WARREN" "$work")
+package=${packages%$'\n'*} replacement=${packages#*$'\n'}
+lintian --fail-on error,warning --allow-root "$package" "$replacement"
+
+# The same again, as a later version whose sample configuration has changed.
+dpkg-deb --raw-extract "$package" "$work/later"
+sed -i 's/^Version: .*/Version: 99/' "$work/later/DEBIAN/control"
+echo "# A later version has changed this." >>"$work/later/etc/warren/warren.toml"
+dpkg-deb --root-owner-group -Zgzip -z1 --build "$work/later" "$work" >/dev/null
+
+# The machines, their network and their processes are in namespaces, which go with the test.
+root=()
+((EUID == 0)) || root=(sudo "HOME=$HOME" "XDG_CACHE_HOME=${XDG_CACHE_HOME:-$HOME/.cache}")
+apart=("${root[@]}" unshare --mount --net --pid --cgroup --fork --kill-child --mount-proc)
+if ! "${apart[@]}" bash -c 'mount -t cgroup2 cgroup2 /mnt && ip link add name lan type bridge'; then
+    echo "no machines can be made here: the package is not installed"
+    exit
+fi
+base=$("${root[@]}" tests/packages/debian.sh)
+"${apart[@]}" python3 -m tests.packages.install "$base" "$package" "$work"/warren_99_*.deb
+"${apart[@]}" python3 -m tests.packages.replace "$base" "$package" "$replacement"

@@ -1,0 +1,145 @@
+"""What was told to wait, and its leader killed meanwhile: what was cancelled stays cancelled,
+what was moved has its new time, and a returned message that rests is delivered, not lost.
+Then the way back from a parking queue with `warren queues redrive`.
+
+    scheduled.py
+"""
+
+import subprocess
+import sys
+import time
+
+import pika
+from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, eventually, in_sync
+
+EXCHANGE = "later"
+ROOM = "x-delayed-message:" + EXCHANGE
+HOUR = 3_600_000
+# Long enough to kill a leader before it is over, in milliseconds.
+SOON = 10_000
+
+
+def publish(channel, id: str, **headers) -> None:
+    """Publishes to the exchange, and waits for the confirm."""
+    properties = pika.BasicProperties(delivery_mode=2, message_id=id, headers={"x-" + name: value for name, value in headers.items()})
+    channel.basic_publish(EXCHANGE, "k", id, properties, mandatory=True)
+
+
+def take(channel, queue: str):
+    """The next message, held."""
+    def look():
+        method, _, body = channel.basic_get(queue)
+        return (method.delivery_tag, body.decode()) if method else None
+    return eventually(f"in {queue}", look)
+
+
+def scheduled(node) -> list:
+    """The ids of what waits."""
+    return [message["id"] for message in node.get(f"/api/exchanges/%2F/{EXCHANGE}/scheduled")["messages"]]
+
+
+def waits(cluster) -> None:
+    """Cancels and moves messages, and kills the leader of their waiting room."""
+    room = eventually("in sync", in_sync(cluster.nodes[0], ROOM, 3))
+    leader = cluster.named(room["leader"])
+    others = [node for node in cluster.nodes if node is not leader]
+    connection = pika.BlockingConnection(others[0].parameters())
+    channel = connection.channel()
+    channel.confirm_delivery()
+    for id, delay in (("cancelled", SOON), ("kept", SOON), ("postponed", SOON), ("brought forward", HOUR)):
+        publish(channel, id, delay=delay)
+    publish(channel, "cancelled", scheduled="cancel")
+    publish(channel, "postponed", scheduled="move", delay=HOUR)
+    publish(channel, "brought forward", scheduled="move", delay=SOON)
+    leader.kill()
+    # The channel goes on; the next leader knows what has become of each.
+    for unknown in ("cancelled", "never there"):
+        try:
+            publish(channel, unknown, scheduled="cancel")
+            raise AssertionError(f"'{unknown}' waits")
+        except pika.exceptions.UnroutableError:
+            pass
+    eventually("listed", lambda: scheduled(others[1]) == ["kept", "brought forward", "postponed"], SOON / 2_000)
+    bodies = [take(channel, "due")[1] for _ in range(2)]
+    assert bodies == ["kept", "brought forward"], bodies
+    # What was cancelled would have been due before.
+    assert scheduled(others[1]) == ["postponed"] and channel.basic_get("due")[0] is None
+    others[0].warren("scheduled", "cancel", EXCHANGE, "postponed")
+    assert scheduled(others[0]) == []
+    connection.close()
+    cluster.run(leader)
+    print("cancelled and moved messages are so for the next leader")
+
+
+def rests(cluster) -> None:
+    """Returns a message that is to rest for an hour, and kills the leader."""
+    row = eventually("in sync", in_sync(cluster.nodes[0], "work", 3))
+    leader = cluster.named(row["leader"])
+    other = next(node for node in cluster.nodes if node is not leader)
+    connection = pika.BlockingConnection(other.parameters())
+    channel = connection.channel()
+    channel.confirm_delivery()
+    channel.basic_publish("", "work", b"again", pika.BasicProperties(delivery_mode=2), mandatory=True)
+    channel.basic_nack(take(channel, "work")[0], requeue=True)
+    eventually("resting", lambda: (row := other.queue("work"))["ready"] == 0 and row["unacked"] == 1)
+    assert channel.basic_get("work")[0] is None, "it does not rest"
+    leader.kill()
+    # The delayed message is older, so it would come first if the next leader had ended its delay.
+    channel.basic_publish("", "work", b"newer", pika.BasicProperties(delivery_mode=2), mandatory=True)
+    tag, body = take(channel, "work")
+    assert body == "newer", body
+    channel.basic_reject(tag, requeue=False)
+    connection.close()
+    cluster.run(leader)
+    print("the next leader keeps a retry delay")
+
+
+def goes_back(cluster) -> None:
+    """Moves many dead letters back, asking any node."""
+    count = 3_000
+    with_confirms = pika.BlockingConnection(cluster.nodes[0].parameters())
+    channel = with_confirms.channel()
+    for number in range(count - 1):
+        channel.basic_publish("", "work", str(number), pika.BasicProperties(delivery_mode=2))
+    tag = None
+    for _ in range(count - 1):
+        tag, _ = take(channel, "work")
+    channel.basic_nack(tag, multiple=True, requeue=False)
+    node = cluster.nodes[1]
+    # One of them came from the test before.
+    eventually("parked", lambda: node.queue("parked")["ready"] == count)
+    began = time.monotonic()
+    node.warren("queues", "redrive", "parked")
+    rate = count / (time.monotonic() - began)
+    eventually("back", lambda: node.queue("work")["ready"] == count and node.queue("parked")["ready"] == 0)
+    again = subprocess.run([WARREN, "queues", "redrive", "work", "--count", "2", "--node", node.http],
+                           check=False, capture_output=True, text=True)
+    assert again.returncode == 1 and "2 not moved: the queue in which it died is not known" in again.stdout, again
+    with_confirms.close()
+    print(f"dead letters are back in their queue, {rate:.0f} a second")
+
+
+def main() -> int:
+    with Cluster() as cluster:
+        connection = pika.BlockingConnection(cluster.nodes[0].parameters())
+        channel = connection.channel()
+        channel.exchange_declare(EXCHANGE, "x-delayed-message", durable=True, arguments={"x-delayed-type": "direct"})
+        channel.queue_declare("due", durable=True)
+        channel.queue_bind("due", EXCHANGE, "k")
+        channel.queue_declare("parked", durable=True)
+        arguments = {"x-delayed-retry-type": "all", "x-delayed-retry-min": HOUR,
+                     "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "parked"}
+        channel.queue_declare("work", durable=True, arguments=arguments)
+        connection.close()
+        for test in (waits, rests, goes_back):
+            try:
+                test(cluster)
+            except (AssertionError, TimeoutError, *BROKEN_OFF) as error:
+                print(f"FAILED: {test.__name__}: {error!r}")
+                return 1
+    print("passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,202 @@
+"""Federation between two clusters (deploy/federation.toml as written): exchanges copy,
+queues move to who waits, and messages do not go in circles.
+
+    federation.py
+"""
+
+import json
+import pathlib
+import sys
+import time
+
+import pika
+from tests.remote.shovel import warren
+from tests.remote.sites import Publisher
+from tests.support.cluster import Cluster, eventually
+
+PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
+
+POLICY = pathlib.Path(__file__).parents[2] / "deploy/federation.toml"
+EXCHANGE, QUEUE = "prices.x", "orders.q"
+
+
+def link(cluster: Cluster, name: str, state: str):
+    """For `eventually`: the federated link of that name is in that state."""
+
+    def look():
+        rows = [row for row in cluster.nodes[0].get("/api/federation-links") if row["name"] == name]
+        return rows[0] if rows and rows[0]["state"] == state else None
+
+    return look
+
+
+def federate(down: Cluster, up: Cluster) -> None:
+    uris = [f"amqp://guest:guest@{node.host}:{node.port}" for node in up.nodes]
+    value = json.dumps({"uri": uris, "reconnect-delay": 0.3})
+    warren(down.nodes[0], "parameters", "set", "federation-upstream", "up", value)
+    warren(down.nodes[0], "policy", "apply", str(POLICY))
+
+
+def queue_length(cluster: Cluster, queue: str) -> int:
+    found = cluster.nodes[0].queue(queue)
+    return found["ready"] if found else -1
+
+
+def exchanges(a: Cluster, b: Cluster) -> None:
+    """Both are each other's upstream: what is published at one is at both, once."""
+    for cluster in (a, b):
+        with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
+            channel = connection.channel()
+            channel.exchange_declare(EXCHANGE, "topic", durable=True)
+            channel.queue_declare("copy", durable=True)
+            channel.queue_bind("copy", EXCHANGE, "k.#")
+    federate(a, b)
+    federate(b, a)
+    for cluster in (a, b):
+        eventually("federated", link(cluster, EXCHANGE, "running"))
+    with pika.BlockingConnection(a.nodes[1].parameters()) as connection:
+        channel = connection.channel()
+        for number in range(1000):
+            channel.basic_publish(EXCHANGE, "k.1", b"%09d" % number, PERSISTENT)
+        channel.basic_publish(EXCHANGE, "other", b"not bound", PERSISTENT)
+    for cluster in (a, b):
+        eventually("copied", lambda: queue_length(cluster, "copy") >= 1000)
+    # What goes in a circle comes back ahead of what is published where it turned.
+    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
+        connection.channel().basic_publish(EXCHANGE, "k.last", b"%09d" % 1000, PERSISTENT)
+    for cluster in (a, b):
+        eventually("the last one", lambda: queue_length(cluster, "copy") >= 1001)
+        assert queue_length(cluster, "copy") == 1001, queue_length(cluster, "copy")
+    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
+        channel = connection.channel()
+        _, properties, _ = channel.basic_get("copy")
+        assert len(properties.headers["x-received-from"]) == 1, properties
+        # What is bound later is copied too, and no longer when it is unbound.
+        channel.queue_declare("late", durable=True)
+        channel.queue_bind("late", EXCHANGE, "late")
+    with pika.BlockingConnection(a.nodes[1].parameters()) as connection:
+        channel = connection.channel()
+
+        def arrives():
+            channel.basic_publish(EXCHANGE, "late", b"late", PERSISTENT)
+            return queue_length(b, "late") > 0
+
+        eventually("the late binding's messages", arrives)
+    print("two exchanges, each the other's upstream: 1000 messages at both, once")
+
+
+def publish(cluster: Cluster, key: str) -> None:
+    with pika.BlockingConnection(cluster.nodes[1].parameters()) as connection:
+        connection.channel().basic_publish(EXCHANGE, key, b"-", PERSISTENT)
+
+
+def bound_anew(a: Cluster, b: Cluster) -> None:
+    """Whoever binds the link's queue anew may find what another node left half done;
+    nothing is missed that is published meanwhile."""
+    # A link that is binding also has a transient queue as its lock.
+    (own,) = [it["name"] for it in b.nodes[0].get("/api/queues") if it["name"].startswith("federation: ") and it["durable"]]
+    publisher = Publisher(b.nodes[:1], "p", 2000, EXCHANGE, "all")
+
+    def binds(queue: str, *keys: str) -> None:
+        """Other bindings are another link; until its messages come."""
+        with pika.BlockingConnection(a.nodes[0].parameters()) as connection:
+            channel = connection.channel()
+            channel.queue_declare(queue, durable=True)
+            for key in keys:
+                channel.queue_bind(queue, EXCHANGE, key)
+
+        def arrives() -> bool:
+            publish(b, keys[-1])
+            return queue_length(a, queue) > 0
+
+        eventually("bound", arrives)
+
+    # The more there is to bind, the longer it takes.
+    binds("many", *(f"many.{number}" for number in range(100)))
+    binds("all", "all")
+    publisher.start()
+    for number in range(4):
+        with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
+            channel = connection.channel()
+            # One of them is in use, and stays as it is.
+            for between in "AB":
+                channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True)
+        binds(f"another {number}", f"another {number}")
+    publisher.over.set()
+    publisher.join()
+    missing = {f"p {number}".encode() for number in publisher.confirmed}
+    with pika.BlockingConnection(a.nodes[0].parameters()) as connection:
+        channel = connection.channel()
+        for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=10):
+            missing.discard(body)
+            if method is None or not missing:
+                break
+        channel.cancel()
+    assert not missing, f"{len(missing)} of {len(publisher.confirmed)} messages did not come"
+    print(f"a link's bindings made anew 4 times: {len(publisher.confirmed)} messages meanwhile, all there")
+
+
+def queues(a: Cluster, b: Cluster) -> None:
+    """Messages of b come to a while somebody waits there, and not before."""
+    for cluster in (a, b):
+        with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
+            connection.channel().queue_declare(QUEUE, durable=True)
+    eventually("idle", link(a, QUEUE, "idle"))
+    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
+        channel = connection.channel()
+        for number in range(5000):
+            channel.basic_publish("", QUEUE, b"%09d" % number, PERSISTENT)
+    eventually("there", lambda: queue_length(b, QUEUE) == 5000)
+    time.sleep(1.0)  # The link looks a few times a second; what must not come has no sign of its own.
+    assert queue_length(b, QUEUE) == 5000 and queue_length(a, QUEUE) == 0, "nobody waits yet"
+    seen = {}
+    with pika.BlockingConnection(a.nodes[2].parameters()) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=500)
+        for method, _, body in channel.consume(QUEUE, inactivity_timeout=10):
+            if method is None:
+                break
+            seen[int(body)] = seen.get(int(body), 0) + 1
+            channel.basic_ack(method.delivery_tag)
+            if len(seen) == 5000:
+                break
+        channel.cancel()
+    assert len(seen) == 5000, f"{5000 - len(seen)} of 5000 messages did not come"
+    eventually("idle again", link(a, QUEUE, "idle"))
+    print(f"a federated queue: 5000 messages came to who waited, {sum(seen.values()) - 5000} twice")
+
+
+def left_behind(b: Cluster) -> list[str]:
+    return [queue["name"] for queue in b.nodes[0].get("/api/queues") if queue["name"].startswith("federation: ")]
+
+
+def gone(a: Cluster, b: Cluster) -> None:
+    """Without its upstream nothing is left behind there, unless that is asked for."""
+    upstream = a.nodes[0].get("/api/parameters/federation-upstream/%2F/up")["value"]
+
+    def linked_until_cleared(**more) -> None:
+        before = (link(a, EXCHANGE, "running")() or {"since": 0})["since"]
+        time.sleep(1)  # Its age is told in seconds.
+        warren(a.nodes[0], "parameters", "set", "federation-upstream", "up", json.dumps(upstream | more))
+        eventually("linked anew", lambda: (found := link(a, EXCHANGE, "running")()) and found["since"] > before)
+        warren(a.nodes[0], "parameters", "clear", "federation-upstream", "up")
+        eventually("cleared", lambda: link(a, EXCHANGE, "running")() is None)
+
+    linked_until_cleared(**{"resource-cleanup-mode": "never"})
+    time.sleep(1)  # What must not go has no sign of its own.
+    assert left_behind(b), "a queue that was to stay is gone"
+    linked_until_cleared()
+    eventually("removed", lambda: not left_behind(b))
+    print("an upstream that is removed: its queue is gone there, but for one that was to stay")
+
+
+def main() -> None:
+    with Cluster() as a, Cluster() as b:
+        exchanges(a, b)
+        bound_anew(a, b)
+        queues(a, b)
+        gone(a, b)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

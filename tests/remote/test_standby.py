@@ -1,0 +1,326 @@
+"""A standby site: it follows, takes over as planned and by force, and gives back."""
+
+import json
+import pathlib
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+
+import pika
+from tests.support.certificates import Authority
+from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, NotYet, eventually
+
+KEPT = pika.BasicProperties(delivery_mode=2)
+
+
+def command(site, *words):
+    return subprocess.run([WARREN, *words, "--node", site.nodes[0].http], capture_output=True, text=True, check=False)
+
+
+def standby(site, *words):
+    done = command(site, "standby", *words)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def follow(site, active, *more):
+    standby(site, "follow", *(node.http for node in active.nodes), *more)
+
+
+def view(site):
+    return site.nodes[0].get("/api/standby")
+
+
+def channel_at(site, **more):
+    channel = pika.BlockingConnection(site.nodes[0].parameters(**more)).channel()
+    channel.confirm_delivery()
+    return channel
+
+
+def send(channel, queue, numbers, properties=KEPT, padding=0):
+    for number in numbers:
+        channel.basic_publish("", queue, b"%d" % number + b" " * padding, properties, mandatory=True)
+
+
+def empty(channel, queue):
+    return [int(body) for _, _, body in iter(lambda: channel.basic_get(queue, auto_ack=True), (None,) * 3)]
+
+
+def has(site, **counts):
+    """Waits until a site has exactly these queues, with so many messages."""
+
+    def look():
+        found = {row["name"].split(":")[-1]: row["ready"] + row["unacked"] for row in site.nodes[0].get("/api/queues")}
+        if found != counts:
+            raise NotYet(found, view(site))
+        return True
+
+    eventually(f"with {counts}", look)
+
+
+def kill(site):
+    for node in site.nodes:
+        node.kill()
+
+
+class Standby(unittest.TestCase):
+    def sites(self, nodes):
+        return [self.enterContext(Cluster(nodes=nodes, name=name)) for name in ("berlin", "paris")]
+
+    def behind_by(self, messages):
+        """Two sites and a channel at the first. The second has no memory for copies."""
+        berlin = self.enterContext(Cluster(nodes=1, name="berlin"))
+        paris = self.enterContext(Cluster('alarms.memory-high-watermark="1MiB"', nodes=1, name="paris"))
+        eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", range(messages))
+        follow(paris, berlin)
+        return berlin, paris, channel
+
+    def turns_away(self, site):
+        with self.assertRaisesRegex(BROKEN_OFF, "this site is a standby"):
+            channel_at(site)
+        with self.assertRaisesRegex(OSError, "503"):
+            site.nodes[0].get("/health/primary?vhost=%2F")
+
+    def test_everything_is_there_after_a_planned_takeover(self):
+        berlin, paris = self.sites(3)
+        for words in ("vhost add shop", "user add alice secret", "user add bob secret", "permissions set alice --vhost shop"):
+            berlin.nodes[0].warren(*words.split())
+        channel = channel_at(berlin)
+        for name, arguments in {"orders": {}, "large": {}, "gone": {}, "again": {}, "urgent": {"x-max-priority": 5},
+                                "events": {"x-queue-type": "stream"}}.items():
+            channel.queue_declare(name, durable=True, arguments=arguments)
+            send(channel, name, range(20), padding=600_000 * (name == "large"))
+        send(channel, "urgent", [99], pika.BasicProperties(priority=4))
+        channel.queue_bind("orders", "amq.topic", "order.#")
+        tags = [channel.basic_get("orders")[0].delivery_tag for _ in range(10)]
+        for number in (0, 3, 4):
+            channel.basic_ack(tags[number])
+        follow(paris, berlin)
+        has(paris, orders=17, large=20, gone=20, again=20, urgent=21, events=20)
+        self.turns_away(paris)
+        self.assertIn("do this at the active site", command(paris, "queues", "purge", "orders").stderr)
+        (file := paris.data / "own.toml").write_text('[[policy]]\nname = "own"\npattern = "^none$"\nmode = "mirror"')
+        self.assertIn("do this at the active site", command(paris, "policy", "apply", str(file)).stderr)
+        self.assertNotIn("standby", json.dumps(paris.nodes[0].get("/api/definitions")), "it has a password")
+
+        channel.basic_ack(tags[7])
+        channel.queue_delete("gone")
+        channel.queue_delete("again")
+        channel.queue_declare("again", durable=True)
+        send(channel, "again", range(100, 120))
+        berlin.nodes[0].warren("user", "delete", "bob")
+        standby(paris, "take-over")
+
+        self.turns_away(berlin)
+        channel = channel_at(paris)
+        channel.basic_publish("amq.topic", "order.new", b"20", KEPT, mandatory=True)
+        method, _, body = channel.basic_get("orders", auto_ack=True)
+        self.assertEqual((body, method.redelivered), (b"1", True))
+        self.assertEqual(empty(channel, "orders"), [2, 5, 6, *range(8, 21)])
+        self.assertEqual(empty(channel, "large"), [*range(20)])
+        self.assertEqual(empty(channel, "again"), [*range(100, 120)])
+        self.assertEqual(empty(channel, "urgent"), [99, *range(20)])
+        channel.basic_qos(prefetch_count=1)
+        self.assertEqual(next(channel.consume("events", arguments={"x-stream-offset": 12}))[2], b"12")
+        channel.close()
+        self.assertEqual([user["name"] for user in paris.nodes[0].get("/api/users")], ["alice", "guest"])
+        channel_at(paris, virtual_host="shop", credentials=pika.PlainCredentials("alice", "secret"))
+        has(berlin, orders=0, large=0, again=0, urgent=0, events=20)
+
+    def test_nothing_is_lost_while_nodes_die_and_sites_switch_under_load(self):
+        berlin, paris = self.sites(3)
+        queues = ["a", "b", "c"]
+        for name, node in zip(queues, berlin.nodes, strict=True):
+            pika.BlockingConnection(node.parameters()).channel().queue_declare(name, durable=True)
+        follow(paris, berlin)
+        confirmed, consumed, done, gaps = [], [], threading.Event(), []
+
+        def work():
+            number, last = 0, time.monotonic()
+            while not done.wait(0.02):
+                for site in (berlin, paris):
+                    try:
+                        channel = channel_at(site)
+                        while not done.is_set():
+                            number += 1
+                            send(channel, queues[number % 3], [number])
+                            confirmed.append(number)
+                            gaps.append(time.monotonic() - last)
+                            last = time.monotonic()
+                            if number % 2:
+                                method, _, body = channel.basic_get(queues[number % 3])
+                                consumed.append(int(body))
+                                channel.basic_ack(method.delivery_tag)
+                        channel.close()
+                    except BROKEN_OFF:
+                        pass
+
+        def go_on():
+            enough = len(confirmed) + 500
+            eventually("more confirmed", lambda: len(confirmed) > enough)
+
+        worker = threading.Thread(target=work, daemon=True)
+        worker.start()
+        self.addCleanup(done.set)
+        for site in (berlin, paris):
+            go_on()
+            site.nodes[1].kill()
+            go_on()
+            site.up()
+        gaps.clear()
+        standby(paris, "take-over")
+        go_on()
+        eventually("following", lambda: view(berlin)["role"] == "standby")
+        standby(paris, "give-back")
+        go_on()
+        done.set()
+        worker.join()
+        channel = channel_at(berlin)
+        consumed += [number for queue in queues for number in empty(channel, queue)]
+        twice = len(consumed) - len(set(consumed))
+        self.assertEqual(set(confirmed) - set(consumed), set())
+        self.assertLessEqual(twice, 2, "at each switch one acknowledgement may come too late")
+        print(f"{len(confirmed)} confirmed, none lost, {twice} twice, at most {max(gaps):.1f} s without a confirm")
+
+    def test_a_forced_takeover_lacks_the_lag_until_the_other_site_is_back(self):
+        berlin, paris = self.sites(3)
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", range(100))
+        follow(paris, berlin)
+        has(paris, orders=100)
+        channel.basic_ack([channel.basic_get("orders") for _ in range(30)][-1][0].delivery_tag, multiple=True)
+        has(paris, orders=70)
+        kill(paris)
+        channel.basic_ack([channel.basic_get("orders") for _ in range(5)][-1][0].delivery_tag, multiple=True)
+        send(channel, "orders", range(100, 110))
+        channel.queue_declare("new", durable=True)
+        send(channel, "new", range(3))
+        kill(berlin)
+        paris.up()
+        self.assertIn("Nothing has changed", command(paris, "standby", "take-over").stderr)
+        self.assertEqual(command(paris, "standby", "status").returncode, 1)
+        standby(paris, "take-over", "--force")
+        channel = channel_at(paris)
+        self.assertEqual(empty(channel, "orders"), [*range(30, 100)], "five come again, ten are missing")
+        send(channel, "orders", range(200, 205))
+
+        berlin.up()
+        has(paris, orders=15, new=3)
+        self.turns_away(berlin)
+        standby(paris, "give-back")
+        channel = channel_at(berlin)
+        self.assertEqual(empty(channel, "orders"), [*range(200, 205), *range(100, 110)])
+        self.assertEqual(empty(channel, "new"), [0, 1, 2])
+
+    def test_a_standby_acts_on_no_message_until_it_takes_over(self):
+        berlin, paris = self.sites(1)
+        follow(paris, berlin)
+        channel = channel_at(berlin)
+        channel.queue_declare("due", durable=True)
+        channel.queue_declare("audit", durable=True)
+        channel.queue_bind("audit", "amq.rabbitmq.event", "audit.refused")
+        dies = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "due"}
+        channel.queue_declare("short", durable=True, arguments=dies)
+        channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
+        channel.queue_bind("due", "later")
+        has(paris, due=0, audit=0, short=0, later=0)
+        send(channel, "short", [1], pika.BasicProperties(expiration="4000"))
+        channel.basic_publish("later", "", b"2", pika.BasicProperties(headers={"x-delay": 4000}))
+        has(paris, due=0, audit=0, short=1, later=1)
+        kill(berlin)
+        # The event of this refusal must not get into a copy.
+        self.assertEqual(command(paris, "standby", "give-back").returncode, 1)
+        eventually("both overdue", lambda: view(paris)["lag"]["age"] > 5000)
+        has(paris, due=0, audit=0, short=1, later=1)
+        standby(paris, "detach")
+        has(paris, due=2, audit=0, short=0, later=0)
+
+    def test_the_lag_is_told_by_number(self):
+        _, paris, _ = self.behind_by(42)
+        eventually("compared", lambda: view(paris)["lag"]["messages"])
+        self.assertIn("42 messages and 0 acknowledgements behind", standby(paris, "status"))
+        self.assertIn("warren_standby_lag_messages 42\n", paris.nodes[0].text("/metrics"))
+
+    def test_sites_follow_each_other_over_tls(self):
+        authority = Authority(pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())))
+        certificate, key = authority.sign("node", "/CN=node")
+        settings = (f"http.certificate={certificate}", f"http.key={key}")
+        berlin, paris = (self.enterContext(Cluster(*settings, nodes=1, name=name)) for name in ("berlin", "paris"))
+        channel = channel_at(berlin)
+        channel.queue_declare("orders", durable=True)
+        send(channel, "orders", [0])
+        address = berlin.nodes[0].http.replace("http:", "https:")
+        self.assertIn("certificate", command(paris, "standby", "follow", address).stderr)
+        standby(paris, "follow", address, "--their-authorities", authority.certificate)
+        standby(paris, "take-over")
+        send(channel_at(paris), "orders", [1])
+        eventually("following", lambda: view(berlin)["role"] == "standby")
+        standby(paris, "give-back")
+        self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1])
+
+    def test_no_mistake_empties_a_site(self):
+        berlin, paris = self.sites(1)
+        for site, queue in ((berlin, "orders"), (paris, "own")):
+            channel = channel_at(site)
+            channel.queue_declare(queue, durable=True)
+            send(channel, queue, range(3))
+        self.assertIn("belongs to this site", command(paris, "standby", "follow", paris.nodes[0].http).stderr)
+        self.assertIn("--discard", command(paris, "standby", "follow", berlin.nodes[0].http).stderr)
+        follow(paris, berlin, "--discard")
+        has(paris, orders=3)
+        self.assertIn("is not active", command(berlin, "standby", "follow", paris.nodes[0].http, "--discard").stderr)
+        kill(berlin)
+        (berlin.nodes[0].folder / "data").rename(berlin.nodes[0].folder / "lost")
+        berlin.up()
+        eventually("a stranger", lambda: "another cluster answers" in str(view(paris)["problems"]))
+        standby(paris, "take-over", "--force")
+        follow(berlin, paris)
+        standby(paris, "give-back")
+        self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])
+
+    def test_links_and_delays_wait_for_the_takeover_and_own_policies_stay(self):
+        berlin, paris = self.sites(1)
+        for site, name in ((berlin, "theirs"), (paris, "ours")):
+            file = site.data / "own.toml"
+            file.write_text(f'[[policy]]\nname = "{name}"\npattern = "^none$"\nmode = "mirror"')
+            site.nodes[0].warren("policy", "apply", str(file))
+        channel = channel_at(berlin)
+        for name in ("due", "moved"):
+            channel.queue_declare(name, durable=True)
+        channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
+        channel.queue_bind("due", "later")
+        berlin.nodes[0].warren("shovel", "add", "on", "--src-queue", "due", "--dest-queue", "moved")
+        sent = time.monotonic()
+        channel.basic_publish("later", "", b"1", pika.BasicProperties(headers={"x-delay": 8000}))
+        eventually("half of the delay", lambda: time.monotonic() > sent + 4)
+        follow(paris, berlin, "--own-policies")
+        paris.nodes[0].warren("policy", "apply", str(file))
+        has(paris, due=0, moved=0, later=1)
+        self.assertEqual([row["name"] for row in paris.nodes[0].get("/api/policies/%2F")], ["ours"])
+        self.assertEqual([site.nodes[0].queue("due")["consumers"] for site in (berlin, paris)], [1, 0])
+        standby(paris, "detach")
+        has(paris, due=0, moved=1, later=0)
+        self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
+
+    def test_a_site_that_stays_stepped_down_is_not_healthy(self):
+        berlin, paris, _ = self.behind_by(3)
+        with subprocess.Popen([WARREN, "standby", "take-over", "--node", paris.nodes[0].http], stderr=subprocess.DEVNULL):
+            eventually("stepped down", lambda: view(berlin)["role"] == "stepped-down")
+            kill(paris)
+        eventually("reported", lambda: "has an alarm: stepped-down" in command(berlin, "status", "--strict").stdout)
+        standby(berlin, "take-over", "--force")
+        eventually("healthy", lambda: command(berlin, "status", "--strict").returncode == 0)
+
+    def test_the_active_site_serves_again_if_the_rest_does_not_come(self):
+        berlin, paris, channel = self.behind_by(3)
+        self.assertEqual(command(paris, "standby", "take-over").returncode, 1)
+        with self.assertRaises(BROKEN_OFF):
+            channel.basic_qos()
+        self.turns_away(paris)
+        self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])

@@ -1,0 +1,297 @@
+"""All suites: their purpose, prerequisites and commands, and whether `make test` or `make soak` runs them.
+
+Commands run in Bash, in the root of the repository. They can use Make's variables, and these:
+
+    $WARREN   the binary, if the suite runs after `build`
+    $PYTHON   the interpreter with the packages in tests/requirements.txt, if the suite needs `python`
+    "$@"      the words of OPTIONS
+    $FILTER   FILTER, for commands that select their tests themselves
+"""
+
+import dataclasses
+from typing import NamedTuple
+
+
+class Unittest(NamedTuple):
+    """A run of Python's unittest."""
+
+    # Modules or classes below `tests`, separated by spaces. A module's name may contain `*`.
+    names: str
+    options: str = ""
+    interpreter_options: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Suite:
+    """Commands that run in order until one fails."""
+
+    name: str
+    purpose: str
+    # Groups of packages in deploy/prerequisites.sh, separated by spaces.
+    needs: str
+    commands: list[str | Unittest]
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    # The suites that build its programs.
+    after: tuple[str, ...] = ("build",)
+    # A lane of scheduler.py, or "first" for a quick check that runs before the scheduler starts.
+    lane: str = "timed"
+
+
+def python(script: str) -> str:
+    return f'"$PYTHON" tests/{script} "$@"'
+
+
+def cargo(name: str, purpose: str, *commands: str | Unittest, needs: str = "", lane: str = "cargo") -> Suite:
+    """A suite that needs the Rust toolchain but not the binary."""
+    return Suite(name, purpose, f"build {needs}", list(commands), after=(), lane=lane)
+
+
+def recording(name: str, purpose: str, *arguments: str, needs: str = "python") -> Suite:
+    return Suite(name, purpose, needs, [f'tests/support/record.sh {it} "$@"' for it in arguments], after=())
+
+
+# Another package selection would change features, and so recompile the shared dependencies.
+CARGO_TEST = "deploy/cargo.sh test --locked --workspace"
+RELEASE_TEST = "deploy/cargo.sh test --release --locked"
+RUST_ARGUMENTS = '${FILTER:+"$FILTER"} "$@"'
+UNITTEST_FILTER = '${FILTER:+-k "$FILTER"}'
+COMPILE_TESTS = f"{CARGO_TEST} --no-run --message-format json-render-diagnostics"
+EARLIER = '$(tests/upgrade/earlier.sh "${FROM:-0.3.0}")'
+MESSAGES = '--messages "${MESSAGES:-20000}"'
+LINKS = "python3 tests/docs/links.py"
+CHAOS = 'tests/support/own_network.sh "$WARREN" drill chaos --shrink 0'
+DELIVERY_DRILL = '"$CARGO_TARGET_DIR/debug/warren-delivery-drill" drill --warren "$WARREN" --seed "${SEED:-1}"'
+WITH_PROGRAMS = ("build", "test-programs")
+# By default a node gets its share of the cores, which may be one. The Rust tests cover that case.
+TWO_THREADS = {"WARREN_NODE__THREADS": "2"}
+
+
+def simulate(seeds: str) -> str:
+    return (f'env "WARREN_SEEDS={seeds}" ${{MINUTES:+"WARREN_MINUTES=$MINUTES"}} {CARGO_TEST} --test sim '
+            "-- the_promises disturbances partitions_keep --nocapture --test-threads 1")
+
+
+# The scheduler runs each test binary that this suite compiles as a job of its own.
+RUST_TESTS = cargo("rust-tests", "Rust unit tests, simulations and clusters of processes", COMPILE_TESTS, needs="python rust")
+SPRING = Suite("spring", "The Spring starter and Spring AMQP with Spring Boot 3 and 4", "java",
+               ['client/spring/test.sh "$WARREN" "$CARGO_TARGET_DIR/debug/examples/shop" ${SOAK:+--soak}'], after=WITH_PROGRAMS)
+DELIVERY = Suite("delivery", "Each committed row has one effect while processes are killed (TIME=10s, SEED=1)", "delivery", [
+    DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits',
+    DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits --database mariadb',
+    DELIVERY_DRILL + " --time 3s --database sqlite",
+    'tests/delivery-drill/new-project.sh "$WARREN"'], after=WITH_PROGRAMS)
+FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
+             'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
+
+# Within a lane, suites start in this order, so the longest come first.
+TEST = [
+    cargo("format", "Formatting of the Rust code", "deploy/cargo.sh fmt --all --check", lane="first"),
+    Suite("runner", "The test runner and the installation of prerequisites", "python", [Unittest("suites.test_*")], after=(), lane="first"),
+    RUST_TESTS,
+    cargo("doctests", "The examples in the API documentation",
+          f'RUSTDOC="$PWD/tests/suites/rustdoc.sh" {CARGO_TEST} --doc --no-fail-fast'),
+    cargo("lint", "Clippy and ruff; warnings are errors",
+          "deploy/cargo.sh clippy --locked --workspace --all-targets -- --deny warnings", '"$PYTHON" -m ruff check', needs="python"),
+    SPRING,
+    Suite("queues", "Queues, streams, limits, TLS and tenants over AMQP 0-9-1 (MESSAGES=20000)", "python", [
+        Unittest("queues.test_amqp"),
+        Unittest("queues.test_recent_features resources.test_guards resources.test_hostile queues.test_queues "
+                 "queues.test_resending security.test_tls remote.test_standby security.test_tenants"),
+        python(f"queues/streams.py {MESSAGES}"),
+        Unittest("queues.test_partitions"),
+        python("queues/scheduled.py"),
+        python("resources/kept.py"),
+        python("resources/full_disk.py"),
+        python("resources/spilling.py")], TWO_THREADS),
+    Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python", [
+        Unittest("queues.test_groups queues.test_selectors"),
+        python("replication/forming.py"),
+        python("migration/rabbitmq_server.py"),
+        python("upgrade/released.py"),
+        python("replication/damaged_table.py"),
+        python(f"replication/failover.py {MESSAGES} --gap 5"),
+        python(f"replication/failover.py {MESSAGES} --kill-all"),
+        python(f"replication/mirrored.py {MESSAGES}"),
+        python("replication/synchronizing.py"),
+        python("replication/moving.py --messages 2000"),
+        python("replication/lagging.py"),
+        python("replication/reshape.py"),
+        python("replication/haproxy.py")], TWO_THREADS),
+    Suite("page", "Lints and browser tests of the management page (PICTURES=screenshot directory)", "page",
+          ['tests/page/check.sh ${FILTER:+"--test-name-pattern=$FILTER"} "$@"']),
+    Suite("remote", "Shovels, federation and sites; migration too, if RabbitMQ 3.10 is installed", "python", [
+        python("remote/shovel.py --messages 2000"),
+        python("remote/federation.py"),
+        python("remote/sites.py"),
+        python("remote/site_queues.py"),
+        python("remote/links.py"),
+        ("[[ ! -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || "
+         "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5")], TWO_THREADS),
+    Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
+        f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,stomp,amqp10,stream,kafka,mqtt",
+        f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done']),
+    Suite("packages", "Install, upgrade and remove the Debian packages on bare Debian systems", "deb packages",
+          ["tests/packages/build_and_install.sh"]),
+    Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
+          [python("authorization/protocols/run.py"), python("authorization/run.py")]),
+    DELIVERY,
+    Suite("authentication", "The LDAP and HTTP backends, and a comparison with RabbitMQ 4.2's recording", "python ldap",
+          [python("authentication/compare.py"), Unittest("authentication.test_backends")]),
+    Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
+          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
+    Suite("drill", "A selection of failure drills", "drills", [
+        '"$WARREN" drill kill-leader kill-partitioned freeze-leader rolling-restart slow-mirror full-disk clock-jump --before 1s',
+        '"$WARREN" drill kill-leader --before 1s --policy deploy/primary-backup.toml',
+        '"$WARREN" drill fall-behind --before 1s --policy deploy/async.toml',
+        '"$WARREN" drill kill-leader --before 1s --witness --policy deploy/witness.toml']),
+    Suite("conformance-recorded", "Compare with the recordings of RabbitMQ 3.10 and 4.2 (OPTIONS=theme/case)", "python rabbitmqadmin",
+          [python("conformance/run.py")]),
+    Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [Unittest("ctl.test_*")]),
+    Suite("manual", "The documentation's links, and the examples of README.md and docs/modes.md", "python manual",
+          [LINKS, f'"$PYTHON" -m unittest discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
+    Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's errors", "python", [Unittest("kafka.test_*")]),
+    Suite("stream", "The stream protocol with rstream, and a comparison with RabbitMQ 4.2's recording", "python",
+          [python("stream/conformance.py"), Unittest("stream.test_server stream.test_failover")], TWO_THREADS),
+    Suite("mqtt", "The normative statements of MQTT 3.1.1 and 5, and Paho while a node is killed", "python",
+          [python("mqtt/conformance.py"), Unittest("mqtt.test_*")], TWO_THREADS),
+    Suite("stomp", "STOMP with stomp.py, and a comparison with RabbitMQ 4.2's recording", "python",
+          [python("stomp/conformance.py"), Unittest("stomp.test_server stomp.test_failover")], TWO_THREADS),
+    Suite("amqp10", "AMQP 1.0 with Qpid Proton, and a comparison with RabbitMQ 4.2's recording", "python proton", [
+        python("amqp10/conformance.py"),
+        Unittest("amqp10.test_server amqp10.test_jms amqp10.test_logins amqp10.test_copies amqp10.test_bench amqp10.shovels.WithWarren"),
+        python("amqp10/failover.py proton")], TWO_THREADS),
+    Suite("conversions", "Publish with each protocol, consume with each, and compare with docs/conversions.md", "python proton",
+          [Unittest("conversions.matrix conversions.mqtt_routes")], TWO_THREADS),
+    Suite("modes", "Every feature in every mode, every change of mode, and links under faults", "python proton",
+          [Unittest("modes.table modes.changes modes.faults", interpreter_options="-W ignore::ResourceWarning")], TWO_THREADS),
+    Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
+          ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
+    FUZZ,
+    Suite("alerts", "The Prometheus configuration and alert rules", "promtool",
+          ["promtool check config deploy/monitoring/prometheus.yml", "promtool test rules tests/alerts/outages.yml"], after=()),
+]
+
+SOAK = [
+    cargo("soak-simulations", "The simulations with many seeds",
+          f"WARREN_SEEDS=10000 {CARGO_TEST} --lib -- sim::", simulate("20000")),
+    cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
+    Suite("soak-chaos", "The chaos drill with 20 seeds, and with upgrades (FROM=release or commit)", "drills",
+          ['"$WARREN" drill chaos --seeds 20', f'earlier={EARLIER}; "$WARREN" drill chaos --seeds 3 --upgrade-from "$earlier"']),
+    Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",
+          [python("jms/run.py cases"), python("jms/run.py spring")], TWO_THREADS),
+    Suite("kafka-exactly-once", "Kafka Streams, the Java client's transactions, and Kafka's tools for groups", "python kafka",
+          [Unittest("kafka.exactly_once", "--verbose")]),
+    Suite("kafka-drill", 'Histories of Kafka clients under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")', "python drills",
+          [python("kafka/drill.py")]),
+    Suite("mqtt-drill", """MQTT's guarantees under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")""", "python",
+          [python("mqtt/drill.py")], TWO_THREADS),
+    Suite("upgrade", "A rolling upgrade and a rollback (FROM=release or commit, or BEFORE=path of a binary)", "python",
+          [f"earlier=${{BEFORE:-{EARLIER}}}; " + python('upgrade/released.py --upgrade "$earlier"')]),
+    dataclasses.replace(SPRING, name="soak-spring", purpose="The suite spring with repeated kills", environment={"SOAK": "1"}),
+    dataclasses.replace(DELIVERY, name="soak-delivery", purpose="The suite delivery for 5 minutes per database", environment={"TIME": "5m"}),
+    dataclasses.replace(FUZZ, name="soak-fuzz", purpose="The suite fuzz for 5 minutes per target", environment={"TIME": "5m"}),
+    cargo("docs", "Build the API documentation; warnings are errors",
+          'RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" '
+          "deploy/cargo.sh doc --locked --workspace --no-deps --document-private-items"),
+    cargo("deny", "Licences, duplicates and sources of the Rust dependencies (installs cargo-deny)", "deploy/deny.sh"),
+]
+
+ON_REQUEST = [
+    Suite("links", "The links, anchors, paths and Make targets in the documentation", "", [LINKS], after=()),
+    cargo("unit", "The Rust unit tests", f"{CARGO_TEST} --lib --bins -- {RUST_ARGUMENTS}"),
+    Suite("system", "The Rust tests against clusters of processes", "build", [f"{CARGO_TEST} --test cluster -- {RUST_ARGUMENTS}"]),
+    cargo("simulate", "Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)", simulate("${SEEDS:-2000}")),
+    cargo("scale", "Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)",
+          f"{RELEASE_TEST} --package warren-catalog --package warren-membership --lib "
+          "-- scale::a_hundred_nodes --ignored --nocapture --test-threads 1"),
+    cargo("model", 'Model-check the protocol with larger bounds (BOUND="messages=2,elections=1")',
+          f'WARREN_MODEL="${{BOUND:-large}}" {CARGO_TEST} --lib -- model::promises --nocapture'),
+    Suite("drills", "All drills that this machine supports, plotted in drills.html (DRILLS=all)", "drills",
+          ['"$WARREN" drill ${DRILLS:-all} --html drills.html "$@"']),
+    Suite("migration", 'Migrate from RabbitMQ 3.10, and run it as a site (installs it; OPTIONS="--queues 1000")', "python",
+          ['tests/migration/from_rabbitmq.sh "$@"']),
+    Suite("manifests", "Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)",
+          "python packages", ["tests/drop_in/manifests.sh"]),
+    Suite("ctl-tools", "Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)", "python ctl-tools", [Unittest("ctl.tools")]),
+    Suite("kafka-clients", "Kafka's Java client and console tools, Spring Kafka, kcat, kafkajs and franz-go", "python kafka",
+          [Unittest("kafka.third_party", "--verbose")]),
+    Suite("stream-java", "RabbitMQ's Java stream client while a leader is killed", "python java",
+          [python("stream/java_client.py")], TWO_THREADS),
+    Suite("mqtt-clients", "MQTT.js in a browser, HiveMQ's client and Mosquitto's tools, and the MQTT cases against Mosquitto",
+          "python java page mqtt", [python("mqtt/conformance.py --mosquitto"), Unittest("mqtt.clients", "--verbose")], TWO_THREADS),
+    Suite("stomp-clients", "stomp.js in a browser and Spring's STOMP relay while a leader is killed", "python java page",
+          [Unittest("stomp.clients", "--verbose")], TWO_THREADS),
+    Suite("amqp10-clients", "Proton, rhea, go-amqp and RabbitMQ's AMQP 1.0 Java client while a leader is killed", "python proton kafka",
+          [python("amqp10/failover.py proton rhea rhea-websocket go java java-recovery")], TWO_THREADS),
+    Suite("shovel-artemis", "AMQP 1.0 shovels from and to ActiveMQ Artemis while their node is killed", "python java",
+          [Unittest("amqp10.shovels.WithArtemis")], TWO_THREADS),
+    Suite("python", 'Any script of the tests (OPTIONS="tests/remote/links.py --faults all")', "python", ['"$PYTHON" "$@"']),
+]
+
+BENCHMARKS = [
+    Suite("bench", "Throughput and latency of a local cluster", "python", [python("benchmarks/throughput.py")]),
+    Suite("many-queues", "Failover of many queues (QUEUES=2000)", "python", [python('benchmarks/many_queues.py --queues "${QUEUES:-2000}"')]),
+    Suite("footprint", "Memory, failover and restart with many idle queues and connections (QUEUES=100000)", "python",
+          [python('benchmarks/footprint.py --queues "${QUEUES:-100000}"')]),
+    Suite("growth", 'Workload costs at 1x and 10x size (CASES="held priority", BESIDE=another binary)', "python",
+          [python('benchmarks/growth.py ${CASES:-} ${BESIDE:+--beside "$BESIDE"}')]),
+    Suite("bench-scale-out", "Message groups against a plain queue, and a partitioned queue on 3, 6 and 9 nodes", "python",
+          [python("benchmarks/scale_out.py groups partitions")]),
+    Suite("bench-neighbours", """A tenant's confirm latency beside another's expensive patterns (CASES="alone flood", OPTIONS="--nodes 3")""",
+          "python", [python("kafka/neighbours.py ${CASES:-}")]),
+    cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
+          f"{RELEASE_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
+    Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python",
+          ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill"]),
+    Suite("drills-versus", "Failovers beside RabbitMQ (installs it; OPTIONS=kill or freeze)", "python", ['tests/versus/failover.sh "$@"']),
+    Suite("versus-shovel", "The shovels of Warren and RabbitMQ against a plain client (installs RabbitMQ)", "python",
+          ['tests/versus/shovel.sh "$@"']),
+    Suite("versus-protocols", 'AMQP 0-9-1, AMQP 1.0 and STOMP beside RabbitMQ 4.2 and Artemis (needs micromamba; OPTIONS="--rounds 1")',
+          "python java", ['tests/versus/protocols.sh "$@"']),
+    Suite("versus-stream", "The stream protocol beside RabbitMQ 4.2 (needs micromamba; OPTIONS=seconds per load)", "python",
+          ['tests/stream/versus.sh "$@"']),
+    Suite("versus-mqtt", 'MQTT beside RabbitMQ 4.2 and Mosquitto (needs micromamba; OPTIONS="--scenario idle --broker warren")', "python mqtt",
+          ['ulimit -n "$(ulimit -Hn)"; ' + python("versus/mqtt.py")]),
+    Suite("versus-kafka", 'Speed and memory beside Kafka 4.1, with its performance tools (OPTIONS="--partitions 6")', "python kafka",
+          [python("kafka/versus.py")]),
+]
+
+# Recordings of RabbitMQ 4.2 need micromamba. Those of 3.10 install Debian's rabbitmq-server.
+GENERATORS = [
+    Suite("conformance", "Record RabbitMQ 3.10 and 4.2, then compare (OPTIONS=theme/case)", "python rabbitmqadmin", [
+        'tests/support/record.sh conformance 3.10 "$@"',
+        'tests/support/record.sh conformance 4.2 "$@"',
+        python("conformance/run.py")]),
+    recording("authorization-recording", "Record RabbitMQ 4.2's authorization (about 8 minutes; OPTIONS=words of cases)", "authorization 4.2"),
+    recording("authentication-recording", "Record RabbitMQ 4.2's LDAP and HTTP backends", "authentication 4.2", needs="python ldap"),
+    recording("ctl-recording", "Record the commands of RabbitMQ 4.2 and 3.10 (about 10 minutes)", "ctl 4.2", "ctl 3.10"),
+    recording("stream-recording", "Record RabbitMQ 4.2's stream protocol", "stream 4.2"),
+    recording("amqp10-recording", "Record RabbitMQ 4.2's AMQP 1.0", "amqp10 4.2"),
+    recording("stomp-recording", "Record RabbitMQ 4.2's STOMP plugins", "stomp 4.2"),
+    Suite("jms-recording", "Record the results of the JMS cases on Artemis", "python java", [python("jms/run.py record")], after=()),
+    cargo("proof", "Write the tables of mutations in docs/PROOF.md", f"{CARGO_TEST} --lib --test sim -- proof::write_table --ignored"),
+    cargo("histories", "Record the simulators' missing and outdated histories (RULE=one mutation)",
+          f'WARREN_RECORD=1 {CARGO_TEST} --lib --test sim -- "proof::${{RULE:-}}" --skip every_mutation'),
+]
+
+BUILDS = [
+    Suite("build", "The warren binary", "", ["make --no-print-directory build"], after=(), lane="release"),
+    cargo("test-programs", "The programs that the suites spring and delivery run",
+          "deploy/cargo.sh build --locked --workspace --bin warren-delivery-drill --example shop"),
+    cargo("test-binaries", "The Rust test binaries", COMPILE_TESTS),
+]
+
+SECTIONS = {"make test": TEST, "make soak": SOAK, "On request": ON_REQUEST, "Benchmarks": BENCHMARKS,
+            "Recordings and generated files": GENERATORS, "Builds": BUILDS}
+SUITES = {suite.name: suite for section in SECTIONS.values() for suite in section}
+GROUPS = {
+    "test": " ".join(suite.name for suite in TEST),
+    "soak": " ".join(suite.name for suite in SOAK),
+    "check": "format lint links unit",
+    "rust": "rust-tests doctests",
+    "soak-protocols": "jms kafka-exactly-once kafka-drill mqtt-drill upgrade soak-spring soak-delivery",
+    "pika": "queues failover remote",
+    "pika-queues": "queues",
+    "pika-failover": "failover",
+    "pika-links": "remote",
+}

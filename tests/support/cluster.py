@@ -1,0 +1,212 @@
+"""The cluster fixture of the Python tests: real processes on free ports, managed with `warren cluster`."""
+
+import base64
+import contextlib
+import json
+import os
+import pathlib
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import tomllib
+import urllib.error
+import urllib.parse
+import urllib.request
+
+import pika
+from pika.adapters.utils import connection_workflow
+from tests.support.processes import is_gone
+
+# The errors of a connection that is refused, interrupted or not answered.
+BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
+WARREN = os.environ.get("WARREN", "warren")
+PATIENCE = 60.0
+
+
+def request(url: str, method: str = "GET", body=None, user: str = "guest", timeout: float = PATIENCE):
+    """Opens a URL with a JSON body, as a user whose password is its name. Raises `HTTPError` for an error status."""
+    login = base64.b64encode(f"{user}:{user}".encode()).decode()
+    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+    data = None if body is None else json.dumps(body).encode()
+    return urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method), timeout=timeout)
+
+
+class Node:
+    """One node, identified by its directory."""
+
+    def __init__(self, folder: pathlib.Path):
+        self.folder = folder
+        config = tomllib.loads((folder / "config.toml").read_text())
+        self.name = config["node"]["name"]
+        host, port = config["amqp"]["listen"].rsplit(":", 1)
+        self.host, self.port = host, int(port)
+        self.http = "http://" + config["http"]["listen"]
+        self.http_port = int(self.http.rsplit(":", 1)[1])
+        # A command that wraps the server, such as `ip netns exec`.
+        self.prefix: list[str] = []
+        self.program = WARREN
+
+    def parameters(self, **more) -> pika.ConnectionParameters:
+        """The parameters for a pika connection to this node."""
+        return pika.ConnectionParameters(self.host, self.port, **more)
+
+    def kill(self) -> None:
+        """Kills the node, and waits until its ports are free."""
+        self.end(signal.SIGKILL)
+
+    def stop(self) -> None:
+        """Shuts the node down, and waits until its ports are free."""
+        self.end(signal.SIGTERM)
+
+    def end(self, how: signal.Signals) -> None:
+        """Sends a signal, and waits until the process is gone."""
+        pid = int((self.folder / "pid").read_text())
+        os.kill(pid, how)
+        eventually("dead", lambda: is_gone(pid))
+
+    def run(self, **environment: str) -> subprocess.Popen:
+        """Runs the stopped node, as an operator does."""
+        with open(self.folder / "log", "ab") as log:
+            config = self.folder / "config.toml"
+            return subprocess.Popen([*self.prefix, self.program, "server", "--config", config], stdout=log, stderr=log,
+                                    start_new_session=True, env=os.environ | environment)
+
+    def warren(self, *arguments: str) -> None:
+        """Runs a `warren` command against this node."""
+        subprocess.run([WARREN, *arguments, "--node", self.http], check=True, stdout=subprocess.DEVNULL)
+
+    def rss(self) -> int:
+        """Resident memory in bytes."""
+        pages = pathlib.Path(f"/proc/{(self.folder / 'pid').read_text().strip()}/statm").read_text().split()[1]
+        return int(pages) * os.sysconf("SC_PAGESIZE")
+
+    def text(self, path: str) -> str:
+        """The body of the response to a GET request."""
+        with request(self.http + path, timeout=10) as response:
+            return response.read().decode()
+
+    def get(self, path: str):
+        """A resource of the management API."""
+        return json.loads(self.text(path))
+
+    def put(self, path: str, body, method: str = "PUT") -> None:
+        """Changes a resource of the management API."""
+        request(self.http + path, method, body).close()
+
+    def status(self, method: str, path: str, body=None) -> int:
+        """The status of the response to a request, whether or not it is an error."""
+        try:
+            response = request(self.http + path, method, body)
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            return response.status
+
+    def find_listener(self, protocol: str) -> int | None:
+        """The port of a listener such as `stomp` or `http/web-mqtt`. A port that the system chose changes at each start."""
+        own = (it for it in self.get("/api/overview")["listeners"] if it["node"].split("@")[-1] == self.name)
+        return next((it["port"] for it in own if it["protocol"] == protocol), None)
+
+    def listener(self, protocol: str) -> int:
+        """Waits until the node listens for a protocol, and returns the port."""
+        return eventually(f"listening for {protocol} on {self.name}", lambda: self.find_listener(protocol))
+
+    def queue(self, name: str) -> dict | None:
+        """The API's description of a queue in the vhost `/`."""
+        found = self.get(f"/api/queues?vhost=%2F&name={urllib.parse.quote(name)}")
+        return found[0] if found else None
+
+
+class Cluster:
+    """Starts a cluster with `OPTION=VALUE` settings, which `with` stops and deletes.
+
+    With `data`, it refers to the running cluster in that directory instead, and leaves it running.
+    """
+
+    def __init__(self, *settings: str, nodes: int = 3, name: str | None = None, data: str | None = None):
+        self.own = data is None
+        self.processes: list[subprocess.Popen] = []
+        self.data = pathlib.Path(data or tempfile.mkdtemp(prefix="warren-test-"))
+        if self.own:
+            settings = (*settings, f'cluster.name="{name}"') if name else settings
+            more = [option for setting in settings for option in ("--set", setting)]
+            self.up("--nodes", str(nodes), "--amqp-port", "0", "--http-port", "0", *more)
+        folders = sorted(self.data.glob("node-*"), key=lambda folder: int(folder.name.split("-")[1]))
+        self.nodes = [Node(folder) for folder in folders]
+
+    def up(self, *options: str) -> None:
+        """Starts the nodes that are not running."""
+        subprocess.run([WARREN, "cluster", "up", "--detach", "--data", self.data, *options],
+                       check=True, stdout=subprocess.DEVNULL)
+
+    def run(self, node: Node, **environment: str) -> None:
+        """Runs one stopped node."""
+        self.processes.append(node.run(**environment))
+
+    def named(self, name: str) -> Node:
+        """The node of that name."""
+        return next(node for node in self.nodes if node.name == name)
+
+    def listeners(self, protocol: str) -> list[int]:
+        """Each node's port for a protocol."""
+        return [node.listener(protocol) for node in self.nodes]
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        if not self.own:
+            return
+        if kind is not None:
+            for path in ("/api/queues", "/api/federation-links", "/api/sites"):
+                with contextlib.suppress(OSError):
+                    print(f"--- {path} of {self.nodes[-1].name}", json.dumps(self.nodes[-1].get(path)), sep="\n")
+            for node in self.nodes:
+                lines = (node.folder / "log").read_text(errors="replace").splitlines()
+                print(f"--- the end of {node.name}'s log", *lines[-40:], sep="\n")
+        subprocess.run([WARREN, "cluster", "down", "--timeout", "20s", "--data", self.data],
+                       check=False, stdout=subprocess.DEVNULL)
+        for process in self.processes:
+            process.wait()
+        shutil.rmtree(self.data, ignore_errors=True)
+
+
+def free_port() -> int:
+    """A port for a server that starts later. It is below the ephemeral range and the range of `warren cluster`."""
+    while True:
+        port = random.randrange(12_000, 20_000)
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+
+
+class NotYet(Exception):
+    """Raised by a condition of `eventually` to report what is still missing."""
+
+
+def eventually(what: str, look, patience: float = PATIENCE):
+    """Polls `look` until it returns a true value, and returns that value."""
+    deadline = time.monotonic() + patience
+    while True:
+        try:
+            found, instead = look(), None
+        except (OSError, NotYet) as error:
+            found, instead = None, error
+        if found:
+            return found
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not {what} after {patience} s ({instead})")
+        time.sleep(0.05)
+
+
+def in_sync(node: Node, queue: str, replicas: int):
+    """For `eventually`: the queue runs and all replicas are in sync."""
+
+    def look():
+        found = node.queue(queue)
+        return found if found and found["state"] == "running" and len(found["in_sync"]) == replicas else None
+
+    return look

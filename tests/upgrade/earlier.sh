@@ -1,0 +1,24 @@
+#!/bin/bash
+# Prints the path of an earlier version's binary. It is built once, in the user's cache directory.
+# Usage: earlier.sh RELEASE|COMMIT
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+case $1 in
+0.1.0) revision=8e1274b ;;
+0.2.0) revision=8a91ded ;;
+0.3.0) revision=1ce3825 ;;
+*) revision=$1 ;;
+esac
+commit=$(git rev-parse --short "$revision^{commit}")
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/warren/earlier
+if [[ ! -x $cache/warren-$commit ]]; then
+    rm -rf "$cache/source"
+    mkdir -p "$cache/source"
+    git archive "$commit" | tar --extract --touch --directory "$cache/source"
+    # It has to be linked with the RocksDB that its own lock file names.
+    cp deploy/{cargo,rustc}.sh "$cache/source/deploy"
+    CARGO_TARGET_DIR=$cache/target "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
+    mv "$cache/target/release/warren" "$cache/warren-$commit"
+fi
+echo "$cache/warren-$commit"
