@@ -116,8 +116,7 @@ impl<C: Clients> Cluster<C> {
         let mut settings = Settings {
             sleep_after: if is_disturbed { 0 } else { u64::MAX },
             watermark_ahead: rng.pick(&[4, 8_192]).unwrap_or(4),
-            selects: warren_convert::select::evaluate,
-            ..Settings::new(warren_convert::amqp091::BARE)
+            ..Settings::new(warren_convert::CODEC)
         };
         settings.replica.checkpoint_entries = rng.pick(&[8, 4_096]).unwrap_or(8);
         adjust(&mut settings);

@@ -42,15 +42,13 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
             checkpoint_bytes: told.checkpoint.get(),
             ..warren_replication::settings::Settings::default()
         },
-        keys: warren_convert::keys::KEYS,
         has_jobs: true,
-        selects: warren_convert::select::evaluate,
         lease: config.cluster.lease.micros(),
         drain_timeout: told.drain_timeout.micros(),
         reattach_grace: told.reattach_grace.micros(),
         confirm_timeout: told.confirm_timeout.micros(),
         moved_retention: config.balancing.retain_moved.micros(),
-        ..warren_shard::Settings::new(warren_convert::amqp091::BARE)
+        ..warren_shard::Settings::new(warren_convert::CODEC)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The keys by which streams are compacted. A message has the key that a Kafka consumer sees.
 
 use warren_amqp::encoded_header;
-use warren_message::{Format, KeyFormat, Malformed, Message, VisitKey};
+use warren_message::{Format, Malformed, Message, VisitKey};
 
 use crate::{amqp091, kafka};
 
@@ -10,10 +10,7 @@ pub(crate) const KEY: &str = "x-kafka-key";
 /// The header that makes a message with an empty body a tombstone.
 pub(crate) const TOMBSTONE: &str = "x-kafka-tombstone";
 
-/// Reads keys for the engine.
-pub const KEYS: KeyFormat = KeyFormat { keys, retain: kafka::retain };
-
-fn keys(message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed> {
+pub(crate) fn keys(message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed> {
     match message.envelope.format() {
         Format::KAFKA_BATCH => return kafka::keys(message, visit),
         Format::AMQP_091 => visit_amqp(message, visit),
@@ -28,7 +25,7 @@ fn visit_amqp(message: &Message, visit: VisitKey<'_>) {
     let Message { exchange, routing_key, properties, body, .. } = message;
     let is_tombstone = body.is_empty() && matches!(encoded_header(properties, TOMBSTONE), Some([b't', 1..=255]));
     match encoded_header(properties, KEY) {
-        Some(_) => visit(0, (amqp091::BARE.header)(properties, KEY).as_deref(), is_tombstone),
+        Some(_) => visit(0, amqp091::header(properties, KEY).as_deref(), is_tombstone),
         None => visit(0, (!exchange.is_empty() && !routing_key.is_empty()).then_some(routing_key), is_tombstone),
     }
 }

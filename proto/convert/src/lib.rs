@@ -7,9 +7,10 @@
 pub mod amqp091;
 pub mod amqp10;
 pub mod batch;
+mod codec;
 mod headers;
 pub mod kafka;
-pub mod keys;
+mod keys;
 pub mod mqtt;
 mod original;
 pub mod select;
@@ -17,4 +18,5 @@ pub mod stomp;
 pub mod stored;
 mod stream;
 
+pub use codec::CODEC;
 pub use original::Original;

@@ -309,10 +309,13 @@ pub(crate) fn has_sender(encoded: &[u8]) -> bool {
     fields(encoded).any(|(_, tag, _)| tag >= tag::ORIGIN)
 }
 
-/// The format that an encoded envelope names.
-#[inline]
-pub(crate) fn format(encoded: &[u8]) -> Format {
-    encoded.first().map_or(Format::AMQP_091, |tag| Format(*tag))
+impl Format {
+    /// The format in an encoded envelope.
+    #[inline]
+    #[must_use]
+    pub fn of(encoded: &[u8]) -> Self {
+        encoded.first().map_or(Self::AMQP_091, |tag| Self(*tag))
+    }
 }
 
 /// The group in an encoded envelope.
@@ -359,7 +362,7 @@ impl EncodedEnvelope {
     #[inline]
     #[must_use]
     pub fn format(&self) -> Format {
-        format(&self.0)
+        Format::of(&self.0)
     }
 
     /// Whether a leader has to read this envelope whatever the queue's rules are: it has a time to live, a

@@ -8,8 +8,7 @@ use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 
 use crate::block::Row;
-use crate::envelope::{self, Format};
-use crate::{BareFormat, Message};
+use crate::{Codec, Message, envelope};
 
 /// The header that a bare message has instead of [`crate::Envelope::group`].
 pub const GROUP_HEADER: &str = "x-group-id";
@@ -59,21 +58,16 @@ pub fn group_hash(name: &[u8]) -> u64 {
     mix(mix(mix(fnv.finish(), 30).wrapping_mul(0xbf58_476d_1ce4_e5b9), 27).wrapping_mul(0x94d0_49bb_1331_11eb), 31)
 }
 
-impl BareFormat {
+impl dyn Codec {
     /// The name of a message's group. An integer header counts as its decimal digits. `None` if the value is
     /// missing, empty or of another type.
     #[must_use]
     pub fn group_name<'a>(&self, key: &GroupKey, message: &Row<'a>) -> Option<Cow<'a, [u8]>> {
         let name = match key {
             GroupKey::RoutingKey => Cow::Borrowed(message.routing_key),
-            GroupKey::Id if message.envelope.is_empty() => (self.header)(message.properties, GROUP_HEADER)?,
+            GroupKey::Id if message.envelope.is_empty() => self.header(message, GROUP_HEADER)?,
             GroupKey::Id => Cow::Borrowed(envelope::group(message.envelope)?),
-            GroupKey::Header(name) => match envelope::format(message.envelope) {
-                Format::AMQP_091 => (self.header)(message.properties, name)?,
-                Format::AMQP_10 => (self.amqp10_header)(message.body, name)?,
-                Format::MQTT => (self.mqtt_header)(message.body, name)?,
-                _ => return None,
-            },
+            GroupKey::Header(name) => self.header(message, name)?,
         };
         Some(name).filter(|name| !name.is_empty())
     }

@@ -6,20 +6,19 @@
 
 mod bare;
 pub mod block;
+mod codec;
 mod envelope;
 mod group;
 mod history;
-mod keys;
 mod message;
 mod origin;
 mod transaction;
 mod varint;
 
-pub use bare::{Annotation, BareFormat, MAX_ANNOTATIONS};
+pub use codec::{Annotation, Codec, MAX_ANNOTATIONS, VisitKey};
 pub use envelope::{Annotations, EncodedEnvelope, Envelope, Format, Notify, ScheduleCommand, Sender};
 pub use group::{GROUP_HEADER, GroupKey, group_hash};
 pub use history::{History, MessageState, MovedBack};
-pub use keys::{KeepRecord, KeyFormat, VisitKey};
 pub use message::Message;
 pub use origin::{Origin, Producer, RemoteQueue};
 pub use transaction::{Part, Transactional};

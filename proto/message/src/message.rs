@@ -31,7 +31,7 @@ pub struct Message {
 
 impl Message {
     /// An AMQP 0-9-1 message without an envelope, as storage formats 1 and 2 and their releases have it. A
-    /// shard derives the envelope from the properties ([`crate::BareFormat`]).
+    /// shard derives the envelope from the properties ([`crate::Codec::bare_envelope`]).
     #[inline]
     #[must_use]
     pub fn bare(exchange: Bytes, routing_key: Bytes, properties: Bytes, body: Bytes) -> Self {

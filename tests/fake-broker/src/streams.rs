@@ -21,7 +21,7 @@ pub(crate) struct Streams {
 
 impl Default for Streams {
     fn default() -> Self {
-        let shard = Shard::new(PROCESS, Settings::new(warren_convert::amqp091::BARE));
+        let shard = Shard::new(PROCESS, Settings::new(warren_convert::CODEC));
         let mut streams = Self { shard, now: Moment(1), logs: BTreeMap::new() };
         for input in [
             Input::Lease(Moment(u64::MAX)),

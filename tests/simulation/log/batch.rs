@@ -1,20 +1,51 @@
 //! A batch format with five bytes per record: its distance from the first offset, its key, whether it is a tombstone,
 //! and its ID.
 
-use warren_message::{Envelope, Format, KeyFormat, Message};
+use std::borrow::Cow;
+
+use bytes::{Bytes, BytesMut};
+use warren_convert::CODEC;
+use warren_message::block::Row;
+use warren_message::{Annotation, Codec, Envelope, Format, Malformed, Message, Origin, VisitKey};
 use warren_replication::types::Offset;
+use warren_selector::Selector;
 
 const SIZE: usize = 5;
 
-pub(super) const KEYS: KeyFormat = KeyFormat {
-    keys: |message, visit| {
+/// The node's codec, except that all records are in this format.
+#[derive(Debug)]
+pub(super) struct BatchCodec;
+
+impl Codec for BatchCodec {
+    fn visit_keys(&self, message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed> {
         message.body.chunks(SIZE).for_each(|record| visit(record[0].into(), Some(&record[1..2]), record[2] == 1));
         Ok(())
-    },
-    retain: |message, keep| {
+    }
+
+    fn retain_records(&self, message: &Message, keep: &dyn Fn(u32) -> bool) -> Result<Bytes, Malformed> {
         Ok(message.body.chunks(SIZE).filter(|record| keep(record[0].into())).flatten().copied().collect())
-    },
-};
+    }
+
+    fn matches(&self, selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
+        CODEC.matches(selector, message, now, steps)
+    }
+
+    fn bare_envelope(&self, properties: &Bytes) -> Envelope {
+        CODEC.bare_envelope(properties)
+    }
+
+    fn take_origin(&self, properties: &mut Bytes, is_position: bool, scratch: &mut BytesMut) -> Option<Origin> {
+        CODEC.take_origin(properties, is_position, scratch)
+    }
+
+    fn header<'a>(&self, message: &Row<'a>, name: &str) -> Option<Cow<'a, [u8]>> {
+        CODEC.header(message, name)
+    }
+
+    fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
+        CODEC.annotate(message, annotations);
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {

@@ -38,7 +38,7 @@ fn run(seed: u64) -> Result<Coverage, String> {
     let compaction = is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, min_lag: 0 });
     let rules = Rules { kind: Kind::Stream { max_age: None }, compaction, format_3: true, ..Rules::default() };
     let mut cluster = Cluster::with_settings(seed, true, rules, false, Clients::new(seed), |settings| {
-        (settings.keys, settings.cleaner_delay, settings.cleaner_bytes) = (batch::KEYS, 200 * MS, 2_000);
+        (settings.codec, settings.cleaner_delay, settings.cleaner_bytes) = (&batch::BatchCodec, 200 * MS, 2_000);
         settings.cleaner_keys = rng.pick(&[8, 1_000]).unwrap_or(8);
         settings.read_bytes = rng.pick(&[300, 20_000]).unwrap_or(300);
         settings.queue_cache = 4 * settings.read_bytes;

@@ -20,7 +20,7 @@ fn settings(history: &History) -> Settings {
         confirm_timeout: 8_000 * MS,
         window: warren_queue::Window { messages: 8, bytes: 600 },
         sleep_after: 0,
-        ..Settings::new(warren_convert::amqp091::BARE)
+        ..Settings::new(warren_convert::CODEC)
     };
     settings.replica.catch_up_percent = 200;
     for setting in &history.settings {

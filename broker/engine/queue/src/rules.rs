@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{BareFormat, GroupKey, Message};
+use warren_message::{Codec, GroupKey, Message};
 use warren_selector::Selector;
 
 use crate::partition::Partition;
@@ -92,8 +92,8 @@ pub struct Rules {
 impl Rules {
     /// The hash of a message's group; `None` if the message or the queue has none.
     #[must_use]
-    pub fn group_of(&self, bare: &BareFormat, message: &Message) -> Option<u64> {
-        bare.group_hash(self.groups.as_ref()?, message)
+    pub fn group_of(&self, codec: &dyn Codec, message: &Message) -> Option<u64> {
+        codec.group_hash(self.groups.as_ref()?, message)
     }
 }
 

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn queues_that_expire_in_an_hour_cost_nothing_until_then() {
-        let mut shard = Shard::new(ME, Settings::new(warren_convert::amqp091::BARE));
+        let mut shard = Shard::new(ME, Settings::new(warren_convert::CODEC));
         let assignment = Arc::new(Assignment {
             epoch: Epoch(1),
             version: Version(1),

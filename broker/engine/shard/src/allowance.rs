@@ -41,7 +41,7 @@ impl Allowance {
     /// Evaluates a selector, and charges for it.
     pub(crate) fn selects(&mut self, selector: &Selector, message: &Message, cluster: &ClusterView<'_>) -> bool {
         let mut steps = MESSAGE_STEPS;
-        let is_match = (cluster.settings.selects)(selector, message, cluster.wall, &mut steps);
+        let is_match = cluster.settings.codec.matches(selector, message, cluster.wall, &mut steps);
         self.left = self.left.saturating_sub(steps);
         is_match
     }

@@ -3,7 +3,7 @@
 //! each deduplicating exchange through which the message came. Keys are stored in the log, so the
 //! way to compute them must never change.
 
-use warren_message::{Annotations, BareFormat, Message};
+use warren_message::{Annotations, Message};
 use warren_queue::{Deduplicate, Rules};
 use warren_replication::keys::Key;
 use warren_replication::step::Terms;
@@ -14,11 +14,9 @@ pub(crate) fn asks(rules: &Rules) -> bool {
 }
 
 /// Adds the messages' keys to the terms on which they are taken.
-pub(crate) fn terms(rules: &Rules, bare: &BareFormat, messages: &[(u64, Message)], terms: &mut Terms) {
-    terms.keys = messages
-        .iter()
-        .map(|(_, message)| keys(rules, &message.exchange, &bare.envelope_of(message).annotations))
-        .collect();
+pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Terms) {
+    let annotations = |message: &Message| message.envelope.decode().unwrap_or_default().annotations;
+    terms.keys = messages.iter().map(|(_, message)| keys(rules, &message.exchange, &annotations(message))).collect();
     terms.most_keys = most(rules);
 }
 
@@ -62,7 +60,7 @@ pub(crate) fn hash<'a>(bytes: impl Iterator<Item = &'a u8>) -> Key {
 mod tests {
     use bytes::Bytes;
     use warren_amqp::{PropertiesBuilder, Value};
-    use warren_convert::amqp091::BARE;
+    use warren_convert::CODEC;
     use warren_queue::Once;
 
     use super::*;
@@ -70,7 +68,8 @@ mod tests {
     fn message(exchange: &'static str, headers: &[(&'static str, Value)]) -> Message {
         let headers = headers.iter().map(|(name, value)| (Bytes::from_static(name.as_bytes()), value.clone()));
         let properties = PropertiesBuilder { headers: Some(headers.collect()), ..PropertiesBuilder::default() };
-        Message { exchange: exchange.into(), properties: properties.encode(), ..Message::default() }
+        let (properties, exchange) = (properties.encode(), exchange.into());
+        Message { exchange, envelope: CODEC.bare_envelope(&properties).encode(), properties, ..Message::default() }
     }
 
     fn once(exchange: &'static str, by: &'static str) -> Once {
@@ -86,7 +85,7 @@ mod tests {
             once: vec![once("a", "a"), once("b", "a"), once("a", "c")],
             ..Rules::default()
         };
-        let of = |message: &Message| keys(&rules, &message.exchange, &BARE.envelope_of(message).annotations);
+        let of = |message: &Message| keys(&rules, &message.exchange, &CODEC.envelope_of(message).annotations);
         let (by_a, by_b, direct) =
             (of(&message("a", &[value()])), of(&message("b", &[value()])), of(&message("", &[value()])));
         assert_eq!((by_a.len(), by_b.len(), direct.len()), (3, 2, 1));
@@ -97,7 +96,7 @@ mod tests {
         assert_eq!((said[0].1, said[1].1), (9, 3));
         assert_eq!(of(&message("a", &[])), []);
         let mut of_two = Terms::default();
-        terms(&rules, &BARE, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
+        terms(&rules, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
         assert_eq!((of_two.keys[0].len(), of_two.keys[1].len(), of_two.most_keys), (3, 0, 17));
         assert!(asks(&rules) && !asks(&Rules::default()));
     }

@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn large_pages_do_not_evict_each_other_until_the_shards_cache_is_full() {
         let (mut pages, mut budget) = (Pages::default(), Budget::default());
-        let mut settings = Settings::new(warren_convert::amqp091::BARE);
+        let mut settings = Settings::new(warren_convert::CODEC);
         let kept = |pages: &Pages| pages.pages.keys().copied().collect::<Vec<_>>();
         for first in 0..6 {
             let (offsets, bytes) = (first..first + 1, settings.queue_cache);

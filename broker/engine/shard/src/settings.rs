@@ -1,19 +1,13 @@
 //! The limits and timeouts of a shard.
 
-use warren_message::{BareFormat, KeyFormat, Message};
+use warren_message::Codec;
 use warren_queue::Window;
-use warren_selector::Selector;
 
 /// Limits (in bytes or messages) and timeouts (in microseconds) of one shard.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Reads the messages that have no envelope.
-    pub bare: BareFormat,
-    /// Reads the keys of a compacted stream's records. By default, none has a key.
-    pub keys: KeyFormat,
-    /// Evaluates a selector for a message, at a time in milliseconds since 1970, and adds its steps to a counter. By
-    /// default, all fields are null.
-    pub selects: fn(&Selector, &Message, u64, &mut usize) -> bool,
+    /// Reads the protocol-specific parts of messages.
+    pub codec: &'static dyn Codec,
     /// How many steps the selectors and browsers of a queue or stream may take in one turn.
     pub scan_steps: usize,
     /// Whether the driver runs [jobs](crate::step::Job). Otherwise key compaction unpacks batches within the turn.
@@ -78,11 +72,9 @@ pub struct Settings {
 impl Settings {
     /// The default settings.
     #[must_use]
-    pub fn new(bare: BareFormat) -> Self {
+    pub fn new(codec: &'static dyn Codec) -> Self {
         Self {
-            bare,
-            keys: KeyFormat::NONE,
-            selects: |selector, _, now, steps| selector.evaluate(&[], now, steps),
+            codec,
             scan_steps: 1 << 20,
             has_jobs: false,
             cleaner_keys: 400_000,

@@ -2,7 +2,7 @@
 //! same offsets. So two sets of offsets say all that the copy lacks, and the active site keeps nothing
 //! for its standby.
 
-use warren_message::{BareFormat, History, Message, Origin, RemoteQueue, Sender};
+use warren_message::{Codec, History, Message, Origin, RemoteQueue, Sender};
 use warren_queue::{Kind, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
@@ -102,13 +102,13 @@ pub struct Update {
 
 impl Update {
     /// Proposes what the copy lacks of it.
-    pub(crate) fn propose(self, me: Process, rules: &Rules, bare: &BareFormat, log: &mut Log<'_>) {
+    pub(crate) fn propose(self, me: Process, rules: &Rules, codec: &dyn Codec, log: &mut Log<'_>) {
         let Self { source, messages, settled, state, saved } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
         let session = Session { kind: SessionKind::Restore, ..Session::new(me, 0, 0, 0) };
         let end = log.replica.next_offset();
         let sealed = |message: Message| match message.envelope.is_missing() {
-            true => Message { envelope: bare.envelope_of(&message).encode(), ..message },
+            true => Message { envelope: codec.envelope_of(&message).encode(), ..message },
             false => message,
         };
         let new = &messages[messages.partition_point(|(offset, ..)| *offset < end)..];
@@ -119,7 +119,7 @@ impl Update {
                 run.iter().map(|(offset, _, message)| (offset.0 + 1, sealed(message.clone()))).collect();
             let mut terms = Terms { copies_stream: matches!(rules.kind, Kind::Stream { .. }), ..Terms::default() };
             if dedup_keys::asks(rules) {
-                dedup_keys::terms(rules, bare, &messages, &mut terms);
+                dedup_keys::terms(rules, &messages, &mut terms);
             }
             // By the origins, a site that comes back after a takeover hands over only what the copy never had.
             let sender = |&(offset, time, _): &(Offset, Option<u64>, Message)| Sender {

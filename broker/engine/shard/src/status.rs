@@ -52,7 +52,7 @@ impl Figures {
             totals: replica.map(Totals::of).unwrap_or_default(),
             inherited,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
-            head_timestamp: leader.and_then(|leader| leader.head_timestamp(&settings.bare)),
+            head_timestamp: leader.and_then(|leader| leader.head_timestamp(settings.codec)),
             sites: sites.unwrap_or_default(),
             log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
             checkpoint: replica.map_or(0, |replica| replica.base().index.0),

@@ -168,7 +168,7 @@ mod tests {
             boots: &FxHashMap::default(),
             links: &FxHashMap::default(),
             lost: &BTreeSet::new(),
-            settings: &crate::Settings::new(warren_convert::amqp091::BARE),
+            settings: &crate::Settings::new(warren_convert::CODEC),
         };
         Takeover::new(&assignment, &cluster, Index(0), 0).predecessor_over(Moment(0))
     }

@@ -27,7 +27,7 @@ pub(super) fn prepare(
             let mut envelope = Envelope::default();
             // A federated queue asks for no positions, so a client has written that header.
             if kind != Kind::QueueFederation {
-                envelope.annotations.sender.origin = (BARE.take_position)(&mut properties);
+                envelope.annotations.sender.origin = amqp091::origin::take_position(&mut properties);
             }
             let key = queue.unwrap_or(&delivery.routing_key).clone().into_bytes();
             (Message::bare(exchange.clone().into_bytes(), key, properties, delivery.body.clone()), envelope)

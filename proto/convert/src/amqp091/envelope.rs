@@ -37,7 +37,7 @@ pub fn envelope(properties: &Bytes) -> Envelope {
 }
 
 /// The string in a header, or the decimal digits of its integer.
-pub(super) fn header<'a>(properties: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>> {
+pub(crate) fn header<'a>(properties: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>> {
     let (kind, value) = warren_amqp::encoded_header(properties, name)?.split_first()?;
     let number: i64 = match (kind, value) {
         (b'S' | b'x', _) => return value.get(4..).map(Cow::Borrowed),

@@ -9,20 +9,11 @@ pub mod schedule;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_message::{BareFormat, EncodedEnvelope, Format, GROUP_HEADER, Message};
+use warren_message::{EncodedEnvelope, Format, GROUP_HEADER, Message};
 
+pub use crate::CODEC as BARE;
 pub use envelope::envelope;
-
-/// Reads bare messages for the engine.
-pub const BARE: BareFormat = BareFormat {
-    envelope,
-    header: envelope::header,
-    take_sequence: origin::take_sequence,
-    take_position: origin::take_position,
-    amqp10_header: crate::amqp10::header,
-    mqtt_header: crate::mqtt::header,
-    annotate: crate::amqp10::annotate,
-};
+pub(crate) use envelope::header;
 
 /// The longest exchange name, routing key and message ID, in bytes.
 const SHORT: usize = u8::MAX as usize;

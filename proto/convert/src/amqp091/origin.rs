@@ -10,7 +10,7 @@ use super::mark;
 /// The name of the header with the position, and of the argument by which a consumer requests it.
 pub const HEADER: &str = "x-warren-origin";
 
-pub(super) fn take_sequence(properties: &mut Bytes, scratch: &mut BytesMut) -> Option<Origin> {
+pub(crate) fn take_sequence(properties: &mut Bytes, scratch: &mut BytesMut) -> Option<Origin> {
     let Sequence { session, number, floor } = Sequence::take(properties, scratch)?;
     Some(Origin { queue: RemoteQueue::session(session), sequence: number, floor })
 }
@@ -43,7 +43,8 @@ pub fn read(headers: &FieldTable) -> Option<Origin> {
     Some(Origin { queue, sequence, floor: floor.min(offset) + 1 })
 }
 
-pub(super) fn take_position(properties: &mut Bytes) -> Option<Origin> {
+/// Removes the position in the queue of another site from the properties.
+pub fn take_position(properties: &mut Bytes) -> Option<Origin> {
     let parsed = Properties::parse(properties).ok()?;
     let headers = parsed.headers()?;
     headers.get(HEADER)?;

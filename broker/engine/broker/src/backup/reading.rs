@@ -167,7 +167,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
                 stream.set_deleted(Offset(offset), state.live());
             }
-            let time = if is_room { due.of(&BARE, offset, time, message) } else { Some(time) };
+            let time = if is_room { due.of(BARE, offset, time, message) } else { Some(time) };
             if let Some(time) = time {
                 out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
             }

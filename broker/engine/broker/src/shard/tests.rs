@@ -151,7 +151,7 @@ impl Node {
         let shards = Shards::start(ShardsConfig {
             me,
             count: 2,
-            settings: warren_shard::Settings::new(warren_convert::amqp091::BARE),
+            settings: warren_shard::Settings::new(warren_convert::CODEC),
             store,
             catalog: catalog.clone(),
             transfers: mpsc::unbounded_channel().0,

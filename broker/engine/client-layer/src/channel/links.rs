@@ -57,7 +57,7 @@ impl Channel {
         let properties = if has_view { routed.message.properties } else { Bytes::new() };
         // Routing has checked the properties, and may have changed them.
         let mut envelope = if given.format == Format::AMQP_091 {
-            (BARE.envelope)(&properties)
+            BARE.bare_envelope(&properties)
         } else {
             Envelope { batch: None, transaction: None, ..given.clone() }
         };

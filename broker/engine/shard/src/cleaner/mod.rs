@@ -171,8 +171,8 @@ impl Cleaner {
         let pass = Arc::clone(&self.pass.as_ref()?.0);
         if !std::mem::take(&mut self.is_examining) {
             lock(&pass).load(entries, log.replica);
-            let (pass, keys, max_keys) = (Arc::clone(&pass), settings.keys, settings.cleaner_keys);
-            let work = move || lock(&pass).examine(&keys, max_keys);
+            let (pass, codec, max_keys) = (Arc::clone(&pass), settings.codec, settings.cleaner_keys);
+            let work = move || lock(&pass).examine(codec, max_keys);
             if settings.has_jobs {
                 self.is_examining = true;
                 return Some(Box::new(work));

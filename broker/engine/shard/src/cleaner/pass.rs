@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_message::{KeyFormat, Message, Part};
+use warren_message::{Codec, Message, Part};
 use warren_replication::keys::Key;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Edit};
@@ -134,11 +134,11 @@ impl Pass {
         };
     }
 
-    pub(super) fn examine(&mut self, keys: &KeyFormat, max_keys: usize) {
+    pub(super) fn examine(&mut self, codec: &dyn Codec, max_keys: usize) {
         let progress = match self.rewrites_from {
             _ if self.read.entries.is_empty() => None,
-            None => self.collect(keys, max_keys),
-            Some(_) => self.rewrite(keys),
+            None => self.collect(codec, max_keys),
+            Some(_) => self.rewrite(codec),
         };
         self.read.progress = progress.unwrap_or_default();
     }
@@ -160,7 +160,7 @@ impl Pass {
         progress
     }
 
-    fn collect(&mut self, keys: &KeyFormat, max_keys: usize) -> Option<Progress> {
+    fn collect(&mut self, codec: &dyn Codec, max_keys: usize) -> Option<Progress> {
         let mut is_complete = false;
         for entry in &self.read.entries {
             let (position, offsets) = (record::position(entry).ok()?, record::offsets(entry).ok()?);
@@ -177,7 +177,7 @@ impl Pass {
             for (offset, message) in record::messages(entry).ok()? {
                 if self.read.is_aborted(offset, &message) == Some(false) {
                     // Records that cannot be read supersede nothing.
-                    let _ = (keys.keys)(&message, &mut |nth, key, _| {
+                    let _ = codec.visit_keys(&message, &mut |nth, key, _| {
                         self.offsets.extend(key.map(|key| (hash(key.iter()), Offset(offset.0 + u64::from(nth)))));
                     });
                 }
@@ -194,27 +194,27 @@ impl Pass {
         Some(Progress::Continues)
     }
 
-    fn rewrite(&mut self, keys: &KeyFormat) -> Option<Progress> {
+    fn rewrite(&mut self, codec: &dyn Codec) -> Option<Progress> {
         for entry in self.read.entries.clone() {
             let index = record::position(&entry).ok()?.index;
             self.next = index.next();
             if index > self.last {
                 break;
             }
-            let edited = record::edit(&entry, |offset, message| self.edit(offset, message, keys)).ok()?;
+            let edited = record::edit(&entry, |offset, message| self.edit(offset, message, codec)).ok()?;
             self.read.rewritten.extend(edited.map(|edited| (index, entry.len(), edited)));
         }
         Some(if self.next > self.last { Progress::Done(self.outcome) } else { Progress::Continues })
     }
 
-    fn edit(&mut self, first: Offset, message: &Message, keys: &KeyFormat) -> Edit {
+    fn edit(&mut self, first: Offset, message: &Message, codec: &dyn Codec) -> Edit {
         match self.read.is_aborted(first, message) {
             None => return Edit::Keep,
             Some(true) => return Edit::Remove,
             Some(false) => {}
         }
         let (mut removed, mut has_others) = (Vec::new(), false);
-        let read = (keys.keys)(message, &mut |nth, key, is_tombstone| {
+        let read = codec.visit_keys(message, &mut |nth, key, is_tombstone| {
             let offset = Offset(first.0 + u64::from(nth));
             let newest = key.and_then(|key| self.offsets.get(&hash(key.iter()))).copied();
             // The stream's last record stays, so that a reader can tell that it has reached the end.
@@ -232,7 +232,7 @@ impl Pass {
         let edit = read.and_then(|()| match (removed.is_empty(), has_others) {
             (true, _) => Ok(Edit::Keep),
             (false, false) => Ok(Edit::Remove),
-            (false, true) => (keys.retain)(message, &keep).map(Edit::ReplaceBody),
+            (false, true) => codec.retain_records(message, &keep).map(Edit::ReplaceBody),
         });
         edit.unwrap_or_else(|_| {
             // The batch may have a record that a later tombstone deletes.

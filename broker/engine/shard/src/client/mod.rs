@@ -256,7 +256,7 @@ impl QueueClient {
         self.patience = settings.resend_after;
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
-            ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, &settings.bare),
+            ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, settings.codec),
             ToEntry::Again { session, from } => {
                 self.publishers.again(now, session, from, settings, &mut self.out);
             }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_message::{BareFormat, Message};
+use warren_message::{Codec, Message};
 use warren_queue_messages::ToLeader;
 use warren_replication::types::{Confirm, Moment, QueueId, Session};
 
@@ -203,10 +203,10 @@ impl Publishers {
     }
 
     /// The leader has refused publishes. A schedule command is refused only if it finds no message.
-    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], bare: &BareFormat) {
+    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], codec: &dyn Codec) {
         for range in ranges {
             self.answer(session, *range, |answers, publish| {
-                let is_command = bare.envelope_of(&publish.message).annotations.schedule.is_some();
+                let is_command = codec.envelope_of(&publish.message).annotations.schedule.is_some();
                 add(if is_command { &mut answers.missed } else { &mut answers.refused }, publish);
             });
         }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use warren_message::{Annotation, BareFormat, MAX_ANNOTATIONS, Message};
+use warren_message::{Annotation, Codec, MAX_ANNOTATIONS, Message};
 use warren_replication::notes::Note;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
@@ -32,9 +32,9 @@ impl Annotations {
     }
 
     #[inline]
-    pub(crate) fn apply(&mut self, offset: Offset, message: &mut Message, state: &QueueState, bare: &BareFormat) {
+    pub(crate) fn apply(&mut self, offset: Offset, message: &mut Message, state: &QueueState, codec: &dyn Codec) {
         if let Some(annotations) = self.of(offset, state) {
-            (bare.annotate)(message, annotations);
+            codec.annotate(message, annotations);
         }
     }
 

@@ -57,13 +57,13 @@ impl Leader {
         };
         if !weights.is_empty() {
             if let Some(entry) = &entry {
-                self.traces.kept(&cluster.settings.bare, entry, &self.assignment);
+                self.traces.kept(cluster.settings.codec, entry, &self.assignment);
                 self.supply.bodies.committed((entry, weights.len()), queue.counts(), budget, cluster.settings);
                 if let Some(scan) = self.scan.as_mut().filter(|_| !self.supply.bodies.contains(first_offset.0)) {
                     scan.committed(index, entry, budget, cluster.settings);
                 }
             }
-            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref(), &cluster.settings.bare);
+            self.intake.committed(queue, first_offset.0, &weights, expiring, entry.as_ref(), cluster.settings.codec);
             self.fresh = self.fresh.min(first_offset.0);
         }
         queue.set_watermark(watermark.0);

@@ -1,6 +1,6 @@
 //! Hands ready messages to gets and consumers.
 
-use warren_message::{BareFormat, Message};
+use warren_message::{Codec, Message};
 use warren_queue::{Delivered, Kind};
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
 use warren_replication::mutation::{self, Mutation};
@@ -11,7 +11,7 @@ use crate::bodies::Budget;
 use crate::step::TraceEvent;
 
 impl Leader {
-    pub(super) fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget, bare: &BareFormat) {
+    pub(super) fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget, codec: &dyn Codec) {
         let Some(queue) = &mut self.queue else { return };
         let delayed = self.rules.kind == Kind::Delayed;
         while let Some(key) = self.questions.first_get() {
@@ -19,9 +19,9 @@ impl Leader {
                 Some((offset, mut message)) => {
                     let count = log.queue_state().count(offset);
                     let Some(got) = queue.get(key, weight(&message), count) else { return };
-                    self.annotations.apply(offset, &mut message, log.queue_state(), bare);
+                    self.annotations.apply(offset, &mut message, log.queue_state(), codec);
                     let redelivered = got.redelivered;
-                    self.traces.delivered(bare, offset, &message, TraceEvent::Delivered { to: key, redelivered });
+                    self.traces.delivered(codec, offset, &message, TraceEvent::Delivered { to: key, redelivered });
                     self.totals.delivered += 1;
                     self.totals.got += 1;
                     self.totals.redelivered += u64::from(redelivered);
@@ -43,21 +43,21 @@ impl Leader {
     }
 
     /// Serves the consumers without a selector.
-    pub(super) fn deliver(&mut self, log: &Log<'_>, budget: &mut Budget, bare: &BareFormat) {
+    pub(super) fn deliver(&mut self, log: &Log<'_>, budget: &mut Budget, codec: &dyn Codec) {
         // Delayed messages are not delivered from here: they move to other queues.
         if self.rules.kind != Kind::Delayed {
-            while self.deliver_head(log, budget, bare).is_some() {}
+            while self.deliver_head(log, budget, codec).is_some() {}
         }
     }
 
     /// Delivers the next message to a consumer without a selector. `None` if that is not possible now.
     #[inline]
-    pub(super) fn deliver_head(&mut self, log: &Log<'_>, budget: &mut Budget, bare: &BareFormat) -> Option<()> {
+    pub(super) fn deliver_head(&mut self, log: &Log<'_>, budget: &mut Budget, codec: &dyn Codec) -> Option<()> {
         let queue = self.queue.as_mut().filter(|queue| queue.has_room())?;
         let (offset, message) = self.supply.next(queue, budget)?;
         let count = log.queue_state().count(offset);
         let given = queue.deliver(weight(&message), count)?;
-        self.send_delivery(given, count, message, log, bare);
+        self.send_delivery(given, count, message, log, codec);
         Some(())
     }
 
@@ -68,14 +68,14 @@ impl Leader {
         count: u32,
         mut message: Message,
         log: &Log<'_>,
-        bare: &BareFormat,
+        codec: &dyn Codec,
     ) {
         let (offset, redelivered) = (Offset(given.offset), given.redelivered && !mutation::on(Mutation::SayAgainAsNew));
-        self.traces.delivered(bare, offset, &message, TraceEvent::Delivered { to: given.key, redelivered });
+        self.traces.delivered(codec, offset, &message, TraceEvent::Delivered { to: given.key, redelivered });
         self.totals.delivered += 1;
         self.totals.delivered_no_ack += u64::from(given.no_ack);
         self.totals.redelivered += u64::from(redelivered);
-        self.annotations.apply(offset, &mut message, log.queue_state(), bare);
+        self.annotations.apply(offset, &mut message, log.queue_state(), codec);
         let outbox = self.outboxes.to(given.key.process);
         // Messages only leave the queue, so the floor of the first delivery holds for the others.
         if outbox.deliveries.is_empty() {

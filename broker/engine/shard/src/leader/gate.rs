@@ -90,12 +90,12 @@ impl Leader {
         let refuses = is_new && refuses(&self.rules);
         let knows = dedup_keys::asks(&self.rules);
         let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
-        let (bare, mut unwanted) = (&settings.bare, BTreeSet::new());
-        let misrouted = self.misrouted(messages, bare);
+        let (codec, mut unwanted) = (settings.codec, BTreeSet::new());
+        let misrouted = self.misrouted(messages, codec);
         if let Some(selector) = self.rules.selector.as_ref().filter(|_| is_new) {
             unwanted.extend(
                 (0..messages.len())
-                    .filter(|nth| !(settings.selects)(selector, &messages[*nth].1, log.clock.wall, &mut 0)),
+                    .filter(|nth| !settings.codec.matches(selector, &messages[*nth].1, log.clock.wall, &mut 0)),
             );
         }
         if !refuses && !knows && !refuses_batches && misrouted.is_empty() && unwanted.is_empty() {
@@ -116,7 +116,7 @@ impl Leader {
             terms.keep = self.rules.overflow == Overflow::RejectPublishDeadLetter && self.rules.dead_letter.is_some();
         }
         if knows {
-            dedup_keys::terms(&self.rules, bare, messages, &mut terms);
+            dedup_keys::terms(&self.rules, messages, &mut terms);
             self.find_queued_keys(&mut terms, log);
         }
         Some(Box::new(terms))

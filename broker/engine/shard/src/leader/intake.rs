@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::block::Row;
-use warren_message::{BareFormat, Envelope, GroupKey, Message, group_hash};
+use warren_message::{Codec, Envelope, GroupKey, Message, group_hash};
 use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
@@ -126,7 +126,7 @@ impl Intake {
         weights: &[u32],
         expiring: bool,
         entry: Option<&Bytes>,
-        bare: &BareFormat,
+        codec: &dyn Codec,
     ) {
         let offsets = first..first + weights.len() as u64;
         let is_plain = !expiring && !asks(&self.rules);
@@ -136,11 +136,11 @@ impl Intake {
             Some(entry) if is_plain => {
                 queue.published(first, weights);
                 let time = record::time(entry).unwrap_or_default();
-                if record::rows(entry, |offset, row| self.assign_group(queue, bare, (time, offset.0, &row))).is_err() {
+                if record::rows(entry, |offset, row| self.assign_group(queue, codec, (time, offset.0, &row))).is_err() {
                     self.todo.insert(offsets);
                 }
             }
-            Some(entry) => each(entry, |time, offset, message| self.examine(queue, bare, (time, offset, message))),
+            Some(entry) => each(entry, |time, offset, message| self.examine(queue, codec, (time, offset, message))),
             None => self.todo.insert(offsets),
         }
     }
@@ -169,7 +169,7 @@ impl Intake {
     }
 
     /// Handles the answer to a read.
-    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, bare: &BareFormat) {
+    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, codec: &dyn Codec) {
         let Some(want) = self.seek.answered(request) else { return };
         let mut last = None;
         for entry in entries {
@@ -177,7 +177,7 @@ impl Intake {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
                 if self.todo.remove_one(offset) {
-                    self.examine(queue, bare, (time, offset, message));
+                    self.examine(queue, codec, (time, offset, message));
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);
@@ -188,9 +188,9 @@ impl Intake {
     }
 
     /// Adds a message to the queue, with everything that its envelope says about its stay there.
-    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Message)) {
+    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Message)) {
         let (rules, (time, offset, message)) = (&*self.rules, stored);
-        let envelope = bare.envelope_of(message);
+        let envelope = codec.envelope_of(message);
         self.keys.insert(rules, offset, &envelope.annotations);
         if rules.kind == Kind::Delayed && self.schedule.take(queue, stored, &envelope) {
             return;
@@ -201,17 +201,17 @@ impl Intake {
         if delivery_time.is_some() {
             queue.rest(offset, delivery_time);
         }
-        self.assign_group(queue, bare, (time, offset, &message.row()));
+        self.assign_group(queue, codec, (time, offset, &message.row()));
         // Publishers are not notified about a delay queue.
         if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
             queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));
         }
     }
 
-    fn assign_group(&self, queue: &mut Queue<ConsumerKey>, bare: &BareFormat, stored: (u64, u64, &Row<'_>)) {
+    fn assign_group(&self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Row<'_>)) {
         let (Some(key), (published, offset, message)) = (&self.rules.groups, stored) else { return };
         let is_forgotten = mutation::on(Mutation::ForgetGroups) && offset < self.inherited;
-        let name = bare.group_name(key, message).filter(|_| !is_forgotten);
+        let name = codec.group_name(key, message).filter(|_| !is_forgotten);
         queue.assign_group(offset, name.as_deref().map(|name| Membership { hash: group_hash(name), name, published }));
     }
 }

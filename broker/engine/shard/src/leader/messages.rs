@@ -30,7 +30,7 @@ impl Leader {
             // The entry node repeats the publish, or nacks it once the queue is gone.
             ToLeader::Publish { .. } if self.is_closed() => {}
             ToLeader::Publish { session, floor, prev, mut messages } => {
-                self.traces.received(&cluster.settings.bare, session, &messages);
+                self.traces.received(cluster.settings.codec, session, &messages);
                 let mut senders = self.senders.take(&mut messages, log);
                 if session.kind == SessionKind::Restore {
                     self.before_restore(messages.len(), &mut senders, log);

@@ -494,14 +494,14 @@ impl Leader {
             // The commit of the note causes the next turn.
             return None;
         }
-        self.serve_gets(log, budget, &cluster.settings.bare);
+        self.serve_gets(log, budget, cluster.settings.codec);
         if !self.is_scanning() {
             self.scan.take().into_iter().for_each(|mut scan| scan.clear(budget));
         }
         match self.awaits_returns(cluster) {
             true => {}
             false if self.is_scanning() => self.deliver_selectively(log, budget, cluster),
-            false => self.deliver(log, budget, &cluster.settings.bare),
+            false => self.deliver(log, budget, cluster.settings.codec),
         }
         self.reserve(log, cluster);
         self.deliver_to_sites(log, budget);
@@ -511,7 +511,7 @@ impl Leader {
         self.resume_publishes(log, cluster);
         self.report_waiting(log, cluster);
         self.answer_due(log);
-        self.serve_gets(log, budget, &cluster.settings.bare);
+        self.serve_gets(log, budget, cluster.settings.codec);
         self.report_demand();
         self.report_rotation(cluster.now);
         if let Some(queue) = self.queue.as_mut().filter(|_| !self.drains.is_empty()) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_message::{BareFormat, Message};
+use warren_message::{Codec, Message};
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Moment, Offset};
 
@@ -37,12 +37,12 @@ impl Leader {
     }
 
     /// The positions of the messages whose group belongs to another partition.
-    pub(super) fn misrouted(&self, messages: &[(u64, Message)], bare: &BareFormat) -> BTreeSet<usize> {
+    pub(super) fn misrouted(&self, messages: &[(u64, Message)], codec: &dyn Codec) -> BTreeSet<usize> {
         let partition = self.rules.partition;
         if !partition.is_partitioned() || mutation::on(Mutation::AcceptMisrouted) {
             return BTreeSet::new();
         }
-        let is_foreign = |message| self.rules.group_of(bare, message).is_some_and(|group| !partition.owns(group));
+        let is_foreign = |message| self.rules.group_of(codec, message).is_some_and(|group| !partition.owns(group));
         (0..).zip(messages).filter(|(_, (_, message))| is_foreign(message)).map(|(nth, _)| nth).collect()
     }
 

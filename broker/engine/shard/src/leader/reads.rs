@@ -1,7 +1,7 @@
 //! Which parts of the log the leader needs from the store, and where the answers go.
 
 use bytes::Bytes;
-use warren_message::BareFormat;
+use warren_message::Codec;
 use warren_queue::Kind;
 use warren_replication::replica::Replica;
 
@@ -70,11 +70,11 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         self.supply.look_for_bodiless(entries, replica.queue_state());
         match reader {
-            Reader::Intake => self.intake.read(request, entries, queue, &settings.bare),
+            Reader::Intake => self.intake.read(request, entries, queue, settings.codec),
             Reader::Scan => {
                 self.scan.iter_mut().for_each(|scan| scan.read(request, entries, replica.commit(), budget, settings))
             }
-            Reader::Statistics => self.statistics.read(request, entries, queue, replica, &settings.bare),
+            Reader::Statistics => self.statistics.read(request, entries, queue, replica, settings.codec),
             _ => {
                 let log = (replica.queue_state().live(), replica.log_bytes());
                 self.supply.bodies.read(request, entries, log, budget, settings);
@@ -83,7 +83,7 @@ impl Leader {
     }
 
     /// The property `timestamp` of the message that is delivered next.
-    pub(crate) fn head_timestamp(&self, bare: &BareFormat) -> Option<u64> {
-        self.statistics.head_timestamp(self.queue.as_ref()?, &self.supply.bodies, bare)
+    pub(crate) fn head_timestamp(&self, codec: &dyn Codec) -> Option<u64> {
+        self.statistics.head_timestamp(self.queue.as_ref()?, &self.supply.bodies, codec)
     }
 }

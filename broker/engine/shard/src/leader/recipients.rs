@@ -143,7 +143,7 @@ impl Leader {
         if queue.has_room() && queue.next_due().is_none_or(|due| due > now) {
             self.supply.raise_watermark(queue, log, cluster.settings);
             if may_send {
-                self.deliver(log, budget, &cluster.settings.bare);
+                self.deliver(log, budget, cluster.settings.codec);
             }
         }
     }

@@ -32,7 +32,7 @@ impl Leader {
         while let Some(Reverse(Contender { selection, priority, .. })) = contenders.pop() {
             let delivered = match selection {
                 Some(id) => self.deliver_match(id, log, budget, cluster),
-                None => self.deliver_head(log, budget, &cluster.settings.bare),
+                None => self.deliver_head(log, budget, cluster.settings.codec),
             };
             let Some(queue) = &self.queue else { return };
             if delivered.is_some() {
@@ -73,7 +73,7 @@ impl Leader {
         let count = log.queue_state().count(Offset(offset));
         let given = queue.deliver_selected(id, weight(&message), count)?;
         self.supply.bodies.forget(offset, budget);
-        self.send_delivery(given, count, message, log, &settings.bare);
+        self.send_delivery(given, count, message, log, settings.codec);
         Some(())
     }
 }

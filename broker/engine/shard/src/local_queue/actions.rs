@@ -161,8 +161,8 @@ impl LocalQueue {
         let may_move = leader.may_move(turn.cluster.me, copy.replica.queue_state());
         let mut moving = if may_move { leader.moves.take() } else { Vec::new() };
         for transfer in &mut moving {
-            let (state, bare) = (copy.replica.queue_state(), &turn.cluster.settings.bare);
-            leader.annotations.apply(transfer.offset, &mut transfer.message, state, bare);
+            let (state, codec) = (copy.replica.queue_state(), turn.cluster.settings.codec);
+            leader.annotations.apply(transfer.offset, &mut transfer.message, state, codec);
         }
         let (epoch, unblocked) = (leader.epoch, leader.moves.take_unblocked());
         turn.effects.transfers.extend(unblocked.into_iter().map(|target| (self.queue, Transfers::Unblocked(target))));

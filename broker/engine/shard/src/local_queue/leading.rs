@@ -115,7 +115,7 @@ impl Leading {
         }
         // Entry nodes send bare messages until all nodes can read envelopes.
         if let ToLeader::Publish { session, messages, .. } = &mut message {
-            cluster.settings.bare.seal(messages, session.kind != SessionKind::Client);
+            cluster.settings.codec.seal(messages, session.kind != SessionKind::Client);
         }
         match self {
             Self::Queue(leader) => leader.message(from, message, log, cluster),

@@ -315,7 +315,7 @@ impl LocalQueue {
     pub(crate) fn request(&mut self, mut request: ClientRequest, turn: &mut Turn<'_>) {
         if let (ClientRequest::Local(Local::Publish { session, messages }), true) = (&mut request, self.rules.format_3)
         {
-            turn.cluster.settings.bare.seal(messages, session.kind != SessionKind::Client);
+            turn.cluster.settings.codec.seal(messages, session.kind != SessionKind::Client);
         }
         let client = self.client_made(turn);
         client.request(turn.cluster.now, request);
@@ -454,7 +454,7 @@ impl LocalQueue {
     pub(crate) fn follow(&mut self, update: Update, turn: &mut Turn<'_>) {
         let (Some(leading), Some(copy), true) = (&mut self.leading, &mut self.copy, self.rules.standby) else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-        update.propose(turn.cluster.me, &self.rules, &turn.cluster.settings.bare, &mut log);
+        update.propose(turn.cluster.me, &self.rules, turn.cluster.settings.codec, &mut log);
         if let Leading::Queue(leader) = leading {
             leader.followed(&mut log);
         }

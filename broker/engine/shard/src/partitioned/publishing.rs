@@ -3,7 +3,7 @@
 use std::hash::Hasher;
 
 use fnv::FnvHasher;
-use warren_message::{BareFormat, Message};
+use warren_message::{Codec, Message};
 use warren_queue::Rules;
 use warren_queue::partition::jump_hash;
 use warren_replication::types::{Session, SessionKind};
@@ -21,8 +21,8 @@ const REMOTE_PENALTY: u64 = 2 * RUN;
 
 /// The hash that ties a message to one partition, if it has one. Partitions deduplicate separately, so a
 /// repeated message must go where the first one went, through whichever node.
-fn affinity(rules: &Rules, bare: &BareFormat, message: &Message) -> Option<u64> {
-    if let Some(group) = rules.group_of(bare, message) {
+fn affinity(rules: &Rules, codec: &dyn Codec, message: &Message) -> Option<u64> {
+    if let Some(group) = rules.group_of(codec, message) {
         return Some(group);
     }
     let annotations = message.envelope.decode()?.annotations;
@@ -52,14 +52,14 @@ impl Partitioned {
         mut messages: Vec<(u64, Message)>,
         ctx: &mut Context<'_>,
     ) -> Vec<u16> {
-        let bare = &ctx.settings.bare;
-        bare.seal(&mut messages, session.kind != SessionKind::Client);
+        let codec = ctx.settings.codec;
+        codec.seal(&mut messages, session.kind != SessionKind::Client);
         let (count, expected) = (self.count(), messages.len());
         // Sorted by partition.
         let mut batches: Vec<(u16, Vec<(u64, Message)>)> = Vec::new();
         let (mut current, mut left) = (0, 0);
         for (sequence, message) in messages {
-            let (partition, capacity) = match affinity(&self.rules, bare, &message) {
+            let (partition, capacity) = match affinity(&self.rules, codec, &message) {
                 Some(hash) => (jump_hash(hash, count.into()) as u16, expected.div_ceil(count.into())),
                 None => {
                     if left == 0 {

@@ -48,7 +48,7 @@ impl Partitioned {
     /// Records the unanswered publishes of a partition whose groups now belong to another.
     pub(super) fn find_misrouted(&mut self, partition: u16, client: &QueueClient, ctx: &Context<'_>) {
         for publish in client.unanswered() {
-            let group = self.rules.group_of(&ctx.settings.bare, publish.message);
+            let group = self.rules.group_of(ctx.settings.codec, publish.message);
             if let Some(group) = group.filter(|group| self.rules.partition.of_group(*group) != partition) {
                 let session = publish.session;
                 let rerouting = self.rerouting.entry((session.connection, session.channel)).or_default();

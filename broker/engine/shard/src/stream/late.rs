@@ -57,8 +57,9 @@ pub(super) fn is_late(message: &Message) -> bool {
 
 /// Visits the position and key of each record that has a key. Records that cannot be read supersede nothing.
 fn each_key(message: &Message, settings: &Settings, mut visit: impl FnMut(u32, Key)) {
-    let _ =
-        (settings.keys.keys)(message, &mut |nth, key, _| key.into_iter().for_each(|key| visit(nth, hash(key.iter()))));
+    let _ = settings
+        .codec
+        .visit_keys(message, &mut |nth, key, _| key.into_iter().for_each(|key| visit(nth, hash(key.iter()))));
 }
 
 impl Late {
@@ -94,7 +95,7 @@ impl Late {
         let mut unwanted = BTreeSet::new();
         for (position, (_, message)) in messages.iter_mut().enumerate() {
             let (mut removed, mut has_others) = (Vec::new(), false);
-            let read = (settings.keys.keys)(message, &mut |nth, key, _| match key
+            let read = settings.codec.visit_keys(message, &mut |nth, key, _| match key
                 .is_some_and(|key| self.written.contains(&hash(key.iter())))
             {
                 true => removed.push(nth),
@@ -105,7 +106,8 @@ impl Late {
             }
             if !has_others {
                 unwanted.insert(position);
-            } else if let Ok(body) = (settings.keys.retain)(message, &|nth| removed.binary_search(&nth).is_err()) {
+            } else if let Ok(body) = settings.codec.retain_records(message, &|nth| removed.binary_search(&nth).is_err())
+            {
                 message.body = body;
             }
         }
@@ -136,7 +138,7 @@ impl Stream {
             let uncovered = if late.is_partial { late.held.split_off(late.covered) } else { Vec::new() };
             for mut publish in std::mem::take(&mut late.held) {
                 let unwanted = late.supersede(&mut publish.messages, settings);
-                self.restore(publish, unwanted, log, &settings.bare);
+                self.restore(publish, unwanted, log);
                 late.expires = log.clock.now.plus_micros(LINGER);
             }
             (late.held_bytes, late.covered) = (0, 0);

@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use warren_message::{BareFormat, Message};
+use warren_message::Message;
 use warren_queue::stream::{Excess, Readers, Retention, Span};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{
@@ -223,7 +223,7 @@ impl Stream {
                 let publish = Publish { session, floor, prev, messages };
                 match is_late {
                     true => self.hold_late(publish, log.replica, settings),
-                    false => self.restore(publish, BTreeSet::new(), log, &settings.bare),
+                    false => self.restore(publish, BTreeSet::new(), log),
                 }
             }
             ToLeader::Publish { session, floor, prev, mut messages } => {
@@ -231,7 +231,7 @@ impl Stream {
                     messages.iter().for_each(|(_, message)| late.add(message, settings));
                 }
                 let senders = self.senders.take(&mut messages, log);
-                let terms = with_senders(self.terms(&messages, &settings.bare), senders);
+                let terms = with_senders(self.terms(&messages), senders);
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
             ToLeader::EndSession { session } => {
@@ -249,20 +249,19 @@ impl Stream {
     }
 
     /// The terms for new messages, if the stream deduplicates.
-    fn terms(&self, messages: &[(u64, Message)], bare: &BareFormat) -> Option<Box<Terms>> {
+    fn terms(&self, messages: &[(u64, Message)]) -> Option<Box<Terms>> {
         dedup_keys::asks(&self.rules).then(|| {
             let mut terms = Box::<Terms>::default();
-            dedup_keys::terms(&self.rules, bare, messages, &mut terms);
+            dedup_keys::terms(&self.rules, messages, &mut terms);
             terms
         })
     }
 
     /// Proposes the messages of a restore, except for those at the `unwanted` positions.
-    fn restore(&mut self, publish: Publish, unwanted: BTreeSet<usize>, log: &mut Log<'_>, bare: &BareFormat) {
+    fn restore(&mut self, publish: Publish, unwanted: BTreeSet<usize>, log: &mut Log<'_>) {
         let Publish { session, floor, prev, mut messages } = publish;
         let senders = self.senders.take(&mut messages, log);
-        let terms =
-            Terms { senders, unwanted, copies_stream: true, ..*self.terms(&messages, bare).unwrap_or_default() };
+        let terms = Terms { senders, unwanted, copies_stream: true, ..*self.terms(&messages).unwrap_or_default() };
         log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(Box::new(terms)) });
         self.limits.exempt(log.replica.next_offset(), &self.rules, log);
     }

@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod attached;
+mod codec;
 mod leading;
 mod rules;
 mod scheduled;
 mod streams;
 
 fn settings() -> warren_shard::Settings {
-    warren_shard::Settings::new(warren_convert::amqp091::BARE)
+    warren_shard::Settings::new(&codec::TestCodec)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_convert::amqp091::origin;
-use warren_message::{KeyFormat, Message};
+use warren_message::Message;
 use warren_queue::{KeyCompaction, Kind, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, ReadFrom, Reading, Start};
 use warren_replication::record;
@@ -481,18 +481,10 @@ fn fetches_progress_and_keep_no_page_beyond_the_shards_cache() {
     assert!(node.reads > reads);
 }
 
-const LAST_DIGIT: KeyFormat = KeyFormat {
-    keys: |message, visit| {
-        visit(0, message.body.last().map(std::slice::from_ref), false);
-        Ok(())
-    },
-    ..KeyFormat::NONE
-};
-
 /// A stream whose keys are the last digit of each offset.
 fn compacted(min_lag: u64) -> Node {
     let compaction = Some(KeyCompaction { tombstone_retention: 0, min_lag });
-    Node::new(Rules { compaction, ..Rules::default() }, Settings { keys: LAST_DIGIT, cleaner_delay: SECOND, ..small() })
+    Node::new(Rules { compaction, ..Rules::default() }, Settings { cleaner_delay: SECOND, ..small() })
 }
 
 #[test]

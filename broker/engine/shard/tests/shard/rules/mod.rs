@@ -70,13 +70,7 @@ impl Node {
     }
 
     fn with_gather_delay(rules: Rules, gather_delay: u64) -> Self {
-        let mut settings = Settings {
-            transfer_messages: 4,
-            read_bytes: 64,
-            selects: selectors::selects,
-            scan_steps: 1 << 17,
-            ..crate::settings()
-        };
+        let mut settings = Settings { transfer_messages: 4, read_bytes: 64, scan_steps: 1 << 17, ..crate::settings() };
         settings.replica.gather_delay = gather_delay;
         Self::with_settings(rules, settings)
     }

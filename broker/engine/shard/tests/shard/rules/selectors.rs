@@ -1,6 +1,5 @@
 //! Selectors, browsers, delivery times and releases.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -11,16 +10,7 @@ use warren_queue_messages::{Flow, ReadFrom, Reading};
 use warren_selector::{Dialect, Selector};
 
 use super::*;
-
-thread_local! {
-    static EVALUATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Evaluates a selector, and counts that.
-pub(super) fn selects(selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
-    EVALUATIONS.set(EVALUATIONS.get() + 1);
-    warren_convert::select::evaluate(selector, message, now, steps)
-}
+use crate::codec::EVALUATIONS;
 
 fn selector(text: &str) -> Option<Selector> {
     Some(Selector::parse(Dialect::Jms, text).unwrap())

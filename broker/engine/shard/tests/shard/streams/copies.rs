@@ -94,7 +94,7 @@ fn the_size_limit_removes_no_restored_message_until_the_stream_grows() {
 #[test]
 fn a_late_record_supersedes_only_other_late_records() {
     for cleaner_keys in [1, 100] {
-        let settings = Settings { keys: LAST_DIGIT, cleaner_keys, ..small() };
+        let settings = Settings { cleaner_keys, ..small() };
         let compaction = Some(KeyCompaction { tombstone_retention: 0, min_lag: u64::MAX });
         let mut node = Node::new(Rules { compaction, ..rules() }, settings);
         (0..3).for_each(|_| node.publish(1));

@@ -66,10 +66,9 @@ impl World {
             let message = record.encode(Lineage(7), None);
             assert_eq!(Record::decode(&message), Some((Lineage(7), record)));
             let mut read = None;
-            (warren_convert::keys::KEYS.keys)(&message, &mut |_, key, is_tombstone| {
-                read = Some((key.unwrap().to_vec(), is_tombstone))
-            })
-            .unwrap();
+            warren_convert::CODEC
+                .visit_keys(&message, &mut |_, key, is_tombstone| read = Some((key.unwrap().to_vec(), is_tombstone)))
+                .unwrap();
             let (key, is_tombstone) = read.unwrap();
             self.log.insert(self.end, Entry { time: self.now, message, key, is_tombstone });
             self.end += 1;

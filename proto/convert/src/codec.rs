@@ -1,0 +1,52 @@
+//! The [`Codec`] that a node passes to its shards.
+
+use std::borrow::Cow;
+
+use bytes::{Bytes, BytesMut};
+use warren_message::block::Row;
+use warren_message::{Annotation, Codec, Envelope, Format, Malformed, Message, Origin, VisitKey};
+use warren_selector::Selector;
+
+use crate::amqp091::origin;
+use crate::{amqp10, amqp091, kafka, keys, mqtt, select};
+
+/// The codec for the formats of all protocols.
+pub const CODEC: &dyn Codec = &AllFormats;
+
+#[derive(Debug)]
+struct AllFormats;
+
+impl Codec for AllFormats {
+    fn bare_envelope(&self, properties: &Bytes) -> Envelope {
+        amqp091::envelope(properties)
+    }
+
+    fn take_origin(&self, properties: &mut Bytes, is_position: bool, scratch: &mut BytesMut) -> Option<Origin> {
+        if is_position { origin::take_position(properties) } else { origin::take_sequence(properties, scratch) }
+    }
+
+    fn header<'a>(&self, message: &Row<'a>, name: &str) -> Option<Cow<'a, [u8]>> {
+        match Format::of(message.envelope) {
+            Format::AMQP_091 => amqp091::header(message.properties, name),
+            Format::AMQP_10 => amqp10::header(message.body, name),
+            Format::MQTT => mqtt::header(message.body, name),
+            _ => None,
+        }
+    }
+
+    fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
+        amqp10::annotate(message, annotations);
+    }
+
+    fn matches(&self, selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
+        select::evaluate(selector, message, now, steps)
+    }
+
+    fn visit_keys(&self, message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed> {
+        keys::keys(message, visit)
+    }
+
+    fn retain_records(&self, message: &Message, keep: &dyn Fn(u32) -> bool) -> Result<Bytes, Malformed> {
+        kafka::retain(message, keep)
+    }
+}
