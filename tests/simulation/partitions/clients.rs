@@ -30,7 +30,7 @@ struct Published {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct UnackedDelivery {
     message: usize,
     partition: QueueId,
     offset: Offset,
@@ -50,7 +50,7 @@ struct Client {
     is_attached: bool,
     /// The number of the get or count that it waits for.
     request: Option<u64>,
-    held: Vec<Held>,
+    held: Vec<UnackedDelivery>,
 }
 
 pub(super) struct Clients {
@@ -187,7 +187,7 @@ impl Clients {
     }
 
     /// Checks a delivery against the order, the exclusivity of its group, and the consumer's prefetch.
-    fn receive(&mut self, index: usize, held: Held) {
+    fn receive(&mut self, index: usize, held: UnackedDelivery) {
         let (id, Published { session, group, acknowledged_at, .. }) = (held.message, &self.messages[held.message]);
         let (session, group) = (*session, *group);
         let may_repeat = acknowledged_at.is_none_or(|node| self.crashed.contains(&node));
@@ -242,7 +242,7 @@ impl crate::cluster::Clients for Clients {
                 self.check(is_attached, |_| violation!(WrongReply, "a delivery preceded the consumer's confirmation"));
                 self.receive(
                     index,
-                    Held { message: id_of(&message), partition: queue, offset, consumer: Some(consumer) },
+                    UnackedDelivery { message: id_of(&message), partition: queue, offset, consumer: Some(consumer) },
                 );
                 let key = ConsumerKey { process, connection: index as u64, channel: 1, number: consumer };
                 return vec![(queue, Local::Written(key, 1))];
@@ -252,7 +252,10 @@ impl crate::cluster::Clients for Clients {
             ToChannel::Deliver { queue, offset, .. } => return vec![(queue, Local::GiveBack(vec![offset]))],
             ToChannel::Got { get, queue, found, .. } => {
                 if let (Some(_), Some((offset, _, message, _))) = (client.request.take_if(|own| *own == get), found) {
-                    self.receive(index, Held { message: id_of(&message), partition: queue, offset, consumer: None });
+                    self.receive(
+                        index,
+                        UnackedDelivery { message: id_of(&message), partition: queue, offset, consumer: None },
+                    );
                 }
             }
             ToChannel::Counted { request, .. } => client.request = client.request.filter(|own| *own != request),

@@ -12,9 +12,9 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::credit::Credit;
-use crate::line::Line;
 use crate::rules::Rules;
 use crate::selections::SelectionId;
+use crate::wait_list::WaitList;
 use rotation::{Rotation, Selective};
 
 /// The priority of a link that takes only the messages that are already reserved for its site.
@@ -65,7 +65,7 @@ struct Holder<K> {
     /// its way. A returned message stops counting at the moment when it is ready again.
     held: u32,
     /// The number of entries in the queue's hold map that refer to this slot.
-    named: u32,
+    hold_count: u32,
     consumer: Option<Consumer>,
 }
 
@@ -115,7 +115,7 @@ impl Consumer {
 struct Links {
     attached: u32,
     /// The links that have room.
-    line: Line,
+    wait_list: WaitList,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ pub(crate) struct Consumers<K> {
     preempts: bool,
     active: Option<u32>,
     /// All attached consumers, in the order in which they would become the active one.
-    heirs: BTreeSet<(Reverse<i32>, u64, u32)>,
+    successors: BTreeSet<(Reverse<i32>, u64, u32)>,
     next_order: u64,
 }
 
@@ -167,7 +167,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             single: false,
             preempts: false,
             active: None,
-            heirs: BTreeSet::new(),
+            successors: BTreeSet::new(),
             next_order: 0,
         }
     }
@@ -203,7 +203,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     /// For each slot, how many messages count towards its prefetch, and how many it holds in all.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (u32, u32)> {
-        self.slots.iter().map(|holder| holder.as_ref().map_or((0, 0), |holder| (holder.held, holder.named)))
+        self.slots.iter().map(|holder| holder.as_ref().map_or((0, 0), |holder| (holder.held, holder.hold_count)))
     }
 
     /// The number of attached consumers and links.
@@ -224,7 +224,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         if let Some(slot) = self.by_key.get(&key) {
             return *slot;
         }
-        let holder = Some(Holder { key, held: 0, named: 0, consumer: None });
+        let holder = Some(Holder { key, held: 0, hold_count: 0, consumer: None });
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = holder;
@@ -257,7 +257,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let taken = self.exclusive.is_some_and(|owner| owner != slot);
         // With a single active consumer, exclusive use is always refused.
         if options.site.is_none() && (taken || (options.exclusive && (self.single || !alone))) {
-            self.forget_if_idle(slot);
+            self.free_if_unused(slot);
             return Err(ExclusiveUse);
         }
         self.leave_rotation(slot);
@@ -270,11 +270,11 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             None => (order, 0, true),
         };
         if let Some(before) = &holder.consumer {
-            self.heirs.remove(&(Reverse(before.options.priority), order, slot));
+            self.successors.remove(&(Reverse(before.options.priority), order, slot));
             self.awaiting_shares -= u32::from(before.awaits_share());
         }
         if options.site.is_none() {
-            self.heirs.insert((Reverse(options.priority), order, slot));
+            self.successors.insert((Reverse(options.priority), order, slot));
         }
         holder.consumer = Some(Consumer {
             options,
@@ -314,7 +314,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let site = consumer.options.site;
         self.leave_selection(consumer.selection);
         self.awaiting_shares -= u32::from(consumer.awaits_share());
-        self.heirs.remove(&(Reverse(consumer.options.priority), consumer.order, slot));
+        self.successors.remove(&(Reverse(consumer.options.priority), consumer.order, slot));
         *self.number(site) -= 1;
         if self.exclusive == Some(slot) {
             self.exclusive = None;
@@ -325,7 +325,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         // An empty priority level is only removed here, so that it is not created anew at each
         // delivery.
         self.rotation.retain(|_, level| !level.is_empty());
-        self.forget_if_idle(slot);
+        self.free_if_unused(slot);
         site.is_none()
     }
 
@@ -350,7 +350,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     /// The link of this site whose turn it is.
     pub(crate) fn front_of(&self, site: u32) -> Option<u32> {
-        self.links.get(site as usize)?.line.front()
+        self.links.get(site as usize)?.wait_list.front()
     }
 
     /// How many more messages may be reserved for the links of this site now.
@@ -362,7 +362,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             let window = self.window.messages - consumer.unwritten.len().min(self.window.messages);
             Some(window.min(consumer.limit().saturating_sub(holder.held) as usize) as u64)
         };
-        links.line.standing(|place| stands(&self.slots, place)).filter_map(room).sum()
+        links.wait_list.listed(|place| is_listed(&self.slots, place)).filter_map(room).sum()
     }
 
     pub(crate) fn adopt(&mut self, rules: &Rules) {
@@ -373,9 +373,9 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     /// Chooses the next active consumer if there is none: of those with the highest priority, the
     /// one that was attached first.
-    pub(crate) fn succeed_active(&mut self) {
+    pub(crate) fn elect_active(&mut self) {
         if self.single && self.active.is_none() {
-            self.activate(self.heirs.first().map(|(.., slot)| *slot));
+            self.activate(self.successors.first().map(|(.., slot)| *slot));
         }
         self.preempt();
     }
@@ -384,7 +384,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     fn challenger(&self) -> Option<u32> {
         let consumer = |slot: u32| self.get(slot)?.consumer.as_ref();
         let priority = consumer(self.active.filter(|_| self.preempts)?)?.options.priority;
-        let higher = self.heirs.iter().take_while(|(other, ..)| other.0 > priority);
+        let higher = self.successors.iter().take_while(|(other, ..)| other.0 > priority);
         higher.map(|(.., slot)| *slot).find(|slot| consumer(*slot).is_some_and(|other| !other.suspended))
     }
 
@@ -392,7 +392,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     /// consumers never work at the same time.
     fn preempt(&mut self) {
         if let Some(challenger) = self.challenger()
-            && self.active.and_then(|slot| self.get(slot)).is_some_and(|holder| holder.named == 0)
+            && self.active.and_then(|slot| self.get(slot)).is_some_and(|holder| holder.hold_count == 0)
         {
             self.activate(Some(challenger));
         }
@@ -423,8 +423,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let Some(consumer) = self.get_mut(slot).and_then(|holder| holder.consumer.as_mut()) else { return };
         consumer.activated = consumer.activated.max(activated);
         let (priority, before) = (Reverse(consumer.options.priority), std::mem::replace(&mut consumer.order, order));
-        if self.heirs.remove(&(priority, before, slot)) {
-            self.heirs.insert((priority, order, slot));
+        if self.successors.remove(&(priority, before, slot)) {
+            self.successors.insert((priority, order, slot));
         }
     }
 
@@ -437,7 +437,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let candidates = self.slots.iter().zip(0u32..).filter_map(|(holder, slot)| {
             let holder = holder.as_ref()?;
             let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.site.is_none())?;
-            let was_active = (holder.named == 0, Reverse(consumer.activated));
+            let was_active = (holder.hold_count == 0, Reverse(consumer.activated));
             Some((was_active, Reverse(consumer.options.priority), consumer.order, slot))
         });
         self.activate(candidates.min().map(|(.., slot)| slot));
@@ -481,7 +481,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(crate) fn holds(&mut self, slot: u32) {
         if let Some(holder) = self.get_mut(slot) {
             holder.held += 1;
-            holder.named += 1;
+            holder.hold_count += 1;
             if holder.consumer.as_ref().is_some_and(|consumer| holder.held >= consumer.limit()) {
                 self.leave_rotation(slot);
             }
@@ -489,7 +489,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     }
 
     /// One message of the slot no longer counts towards its prefetch.
-    pub(crate) fn leaves(&mut self, slot: u32) {
+    pub(crate) fn release_prefetch(&mut self, slot: u32) {
         if let Some(holder) = self.get_mut(slot) {
             holder.held = holder.held.saturating_sub(1);
         }
@@ -497,17 +497,17 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     }
 
     /// The queue's hold map has one entry less for this slot.
-    pub(crate) fn unnamed(&mut self, slot: u32) {
+    pub(crate) fn hold_ended(&mut self, slot: u32) {
         if let Some(holder) = self.get_mut(slot) {
-            holder.named = holder.named.saturating_sub(1);
+            holder.hold_count = holder.hold_count.saturating_sub(1);
         }
-        self.forget_if_idle(slot);
+        self.free_if_unused(slot);
         self.preempt();
     }
 
-    fn forget_if_idle(&mut self, slot: u32) {
+    fn free_if_unused(&mut self, slot: u32) {
         let Some(holder) = self.get(slot) else { return };
-        if holder.consumer.is_none() && holder.named == 0 {
+        if holder.consumer.is_none() && holder.hold_count == 0 {
             let key = holder.key;
             self.by_key.remove(&key);
             self.slots[slot as usize] = None;
@@ -517,7 +517,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 }
 
 /// Whether a consumer is still in its line with that ticket.
-fn stands<K>(slots: &[Option<Holder<K>>], (slot, ticket): (u32, u64)) -> bool {
+fn is_listed<K>(slots: &[Option<Holder<K>>], (slot, ticket): (u32, u64)) -> bool {
     let consumer = slots.get(slot as usize).and_then(Option::as_ref).and_then(|holder| holder.consumer.as_ref());
     consumer.is_some_and(|consumer| consumer.ticket == Some(ticket))
 }

@@ -13,7 +13,6 @@ mod consumers;
 mod credit;
 mod groups;
 mod lanes;
-mod line;
 pub mod partition;
 mod queue;
 mod ready;
@@ -24,6 +23,7 @@ mod selections;
 mod sizes;
 pub mod stream;
 mod timetable;
+mod wait_list;
 
 pub use consumers::{ExclusiveUse, ONLY_RESERVED, Options, Window};
 pub use groups::Membership;

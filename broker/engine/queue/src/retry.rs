@@ -15,7 +15,7 @@ pub struct Retry {
 }
 
 /// No pause is longer than this, in milliseconds: 2³² − 1, about 50 days.
-const LONGEST: u64 = u32::MAX as u64;
+const MAX_PAUSE: u64 = u32::MAX as u64;
 
 impl Retry {
     /// The pause in milliseconds for a message that was returned for the `count`th time.
@@ -25,7 +25,7 @@ impl Retry {
             None => self.min.saturating_mul(count.into()),
             Some(multiplier) => self.min.saturating_mul(multiplier.saturating_pow(count.saturating_sub(1))),
         };
-        pause.min(self.max.unwrap_or(LONGEST)).min(LONGEST)
+        pause.min(self.max.unwrap_or(MAX_PAUSE)).min(MAX_PAUSE)
     }
 }
 
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_as_they_are_told_to_and_end_at_the_longest() {
+    fn pauses_grow_linearly_or_exponentially_up_to_the_maximum() {
         let pauses = |max, multiplier| {
             let retry = Retry { min: 100, max, multiplier };
             [1, 2, 3, 4, u32::MAX].map(|count| retry.pause(count))
@@ -42,7 +42,7 @@ mod tests {
         assert_eq!(pauses(Some(350), None), [100, 200, 300, 350, 350]);
         assert_eq!(pauses(Some(350), Some(1)), [100; 5]);
         assert_eq!(pauses(Some(1_000), Some(3)), [100, 300, 900, 1_000, 1_000]);
-        assert_eq!(pauses(None, Some(2)), [100, 200, 400, 800, LONGEST]);
+        assert_eq!(pauses(None, Some(2)), [100, 200, 400, 800, MAX_PAUSE]);
         assert_eq!(pauses(Some(50), None), [50; 5]);
     }
 }

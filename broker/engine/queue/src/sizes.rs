@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
 
 /// The most offsets that the window spans.
-const SPAN: u64 = 1 << 16;
+const MAX_SPAN: u64 = 1 << 16;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sizes {
@@ -56,7 +56,7 @@ impl Sizes {
 
     /// A window that is mostly gaps would cost more than 32 bytes per message.
     fn max_span(&self) -> u64 {
-        SPAN.min(64 + 8 * self.tracked.messages)
+        MAX_SPAN.min(64 + 8 * self.tracked.messages)
     }
 
     pub(crate) fn add(&mut self, offset: u64, size: u32) {
@@ -113,8 +113,8 @@ impl Sizes {
                 self.add(offset, size);
             }
         }
-        let rest = std::mem::take(&mut self.unweighed).len();
-        self.others.add(rest, rest.saturating_mul(mean.into()));
+        let remaining = std::mem::take(&mut self.unweighed).len();
+        self.others.add(remaining, remaining.saturating_mul(mean.into()));
     }
 
     /// Gives back the room of a burst that is over.
@@ -139,9 +139,9 @@ mod tests {
     #[test]
     fn the_window_is_bounded_and_the_total_stays_exact() {
         let mut sizes = Sizes::default();
-        (0..3 * SPAN).for_each(|offset| sizes.add(offset, (offset % 100) as u32));
-        assert_eq!(sizes.window.len() as u64, SPAN);
-        (1..3 * SPAN).for_each(|offset| sizes.remove(offset, Some((offset % 100) as u32)));
+        (0..3 * MAX_SPAN).for_each(|offset| sizes.add(offset, (offset % 100) as u32));
+        assert_eq!(sizes.window.len() as u64, MAX_SPAN);
+        (1..3 * MAX_SPAN).for_each(|offset| sizes.remove(offset, Some((offset % 100) as u32)));
         // One message that stays does not keep the window open.
         sizes.add(1 << 40, 7);
         for offset in (1 << 40) + 1..(1 << 40) + 1_000 {

@@ -9,7 +9,7 @@ use warren_ranges::{Element, PackedSet};
 /// The most messages that one call takes from a table, so that other queues of the shard get their turn.
 pub const MAX_DUE: usize = 16_384;
 /// Up to this many runs of messages that have left are kept.
-const FEW: usize = 1_024;
+const SWEEP_THRESHOLD: usize = 1_024;
 
 const COUNT_BITS: u32 = 20;
 const MAX_COUNT: u64 = (1 << COUNT_BITS) - 1;
@@ -105,20 +105,20 @@ impl Timetable {
     /// Whether [`Self::sweep`] may have work.
     #[inline]
     pub(crate) fn is_large(&self) -> bool {
-        self.runs.len() > FEW
+        self.runs.len() > SWEEP_THRESHOLD
     }
 
     /// Takes a step towards removing the runs whose messages have all left. To be called whenever one leaves, with the
     /// number of those that remain.
     #[inline]
-    pub(crate) fn sweep(&mut self, remaining: u64, lives: impl Fn(u64) -> bool) {
+    pub(crate) fn sweep(&mut self, remaining: u64, is_live: impl Fn(u64) -> bool) {
         if !self.is_large() || self.runs.len() as u64 <= remaining * 2 {
             return;
         }
         if remaining == 0 {
             return self.clear();
         }
-        self.runs.sweep(&mut self.swept_to, |run| run.offsets().any(&lives));
+        self.runs.sweep(&mut self.swept_to, |run| run.offsets().any(&is_live));
     }
 
     pub(crate) fn clear(&mut self) {

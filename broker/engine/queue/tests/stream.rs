@@ -149,7 +149,7 @@ proptest! {
                             given.push(weight(offset));
                         }
                         let next = turn.next + given.len() as u64;
-                        readers.gave(&turn.key, given.iter().copied(), next, starved);
+                        readers.sent(&turn.key, given.iter().copied(), next, starved);
                         model.next = Some(next);
                         model.unacked += given.len() as u32;
                         model.unwritten.extend(&given);

@@ -9,7 +9,7 @@ use warren_replication::keys::Key;
 use warren_replication::step::Terms;
 
 /// Whether these rules deduplicate messages.
-pub(crate) fn asks(rules: &Rules) -> bool {
+pub(crate) fn is_enabled(rules: &Rules) -> bool {
     rules.deduplicate.is_some() || !rules.once.is_empty()
 }
 
@@ -17,11 +17,11 @@ pub(crate) fn asks(rules: &Rules) -> bool {
 pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Terms) {
     let annotations = |message: &Message| message.envelope.decode().unwrap_or_default().annotations;
     terms.keys = messages.iter().map(|(_, message)| keys(rules, &message.exchange, &annotations(message))).collect();
-    terms.most_keys = most(rules);
+    terms.most_keys = max_keys(rules);
 }
 
 /// The maximum number of keys that a queue remembers.
-pub(crate) fn most(rules: &Rules) -> u32 {
+pub(crate) fn max_keys(rules: &Rules) -> u32 {
     let exchanges = rules.once.iter().map(|once| (&once.by, once.known.values));
     let exchanges: std::collections::BTreeMap<_, _> = exchanges.collect();
     let own = rules.deduplicate.map(|known| known.values);
@@ -29,7 +29,7 @@ pub(crate) fn most(rules: &Rules) -> u32 {
 }
 
 /// The message's key for the queue itself, if the queue deduplicates.
-pub(crate) fn own(rules: &Rules, annotations: &Annotations) -> Option<Key> {
+pub(crate) fn queue_key(rules: &Rules, annotations: &Annotations) -> Option<Key> {
     rules.deduplicate.and(annotations.deduplication_value.as_ref()).map(|value| hash(value.iter()))
 }
 
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_known_to_each_exchange_and_to_the_queue_by_itself() {
+    fn the_queue_and_each_exchange_have_separate_keys() {
         let value = || ("x-deduplication-header", Value::from("v"));
         let rules = Rules {
             deduplicate: Some(Deduplicate { window: 9, values: 7 }),
@@ -92,12 +92,12 @@ mod tests {
         assert_eq!((by_a[0], by_a[1].0), (direct[0], by_b[1].0), "by the same exchange, wherever it was published");
         assert!(by_a[1].0 != by_a[2].0 && by_a[0].0 != by_a[1].0);
         assert_eq!((by_a[0], by_a[1]), ((hash(b"Sv".iter()), 9), (hash(b"xa\0Sv".iter()), 50)), "as logs have them");
-        let said = of(&message("a", &[value(), ("x-cache-ttl", Value::from(3))]));
-        assert_eq!((said[0].1, said[1].1), (9, 3));
+        let with_ttl = of(&message("a", &[value(), ("x-cache-ttl", Value::from(3))]));
+        assert_eq!((with_ttl[0].1, with_ttl[1].1), (9, 3));
         assert_eq!(of(&message("a", &[])), []);
         let mut of_two = Terms::default();
         terms(&rules, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
         assert_eq!((of_two.keys[0].len(), of_two.keys[1].len(), of_two.most_keys), (3, 0, 17));
-        assert!(asks(&rules) && !asks(&Rules::default()));
+        assert!(is_enabled(&rules) && !is_enabled(&Rules::default()));
     }
 }

@@ -31,9 +31,9 @@ enum Stage {
 
 /// What to ask of the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asks {
+pub(crate) enum HandoverRequest {
     Election(NodeId),
-    ToGoOn,
+    KeepLeading,
 }
 
 impl Handover {
@@ -62,30 +62,36 @@ impl Handover {
 
     /// Takes the next step, if one is possible. `free` says that no earlier leader's lease can
     /// still run, so that this leader's lease is the only one to give up.
-    pub(crate) fn step(&mut self, now: Moment, free: bool, replica: &Replica, settings: &Settings) -> Option<Asks> {
+    pub(crate) fn step(
+        &mut self,
+        now: Moment,
+        free: bool,
+        replica: &Replica,
+        settings: &Settings,
+    ) -> Option<HandoverRequest> {
         let retry = settings.replica.proposal_retry;
         let due = |asked: Moment| asked == Moment(0) || now.micros_since(asked) >= retry;
         let late = now.micros_since(self.begun) >= settings.drain_timeout;
         match self.stage {
             Stage::Draining if free && self.has_enough(now, replica) => {
                 self.stage = Stage::Released(now);
-                Some(Asks::Election(self.to))
+                Some(HandoverRequest::Election(self.to))
             }
             Stage::Draining if late => {
                 self.stage = Stage::GivenUp { asked: now, released: false };
-                Some(Asks::ToGoOn)
+                Some(HandoverRequest::KeepLeading)
             }
             Stage::Released(_) if late => {
                 self.stage = Stage::GivenUp { asked: now, released: true };
-                Some(Asks::ToGoOn)
+                Some(HandoverRequest::KeepLeading)
             }
             Stage::Released(asked) if due(asked) => {
                 self.stage = Stage::Released(now);
-                Some(Asks::Election(self.to))
+                Some(HandoverRequest::Election(self.to))
             }
             Stage::GivenUp { asked, released } if due(asked) => {
                 self.stage = Stage::GivenUp { asked: now, released };
-                Some(Asks::ToGoOn)
+                Some(HandoverRequest::KeepLeading)
             }
             _ => None,
         }

@@ -7,7 +7,6 @@
 //! side and leader exchange the same messages whether they are in one process or connected by a
 //! link (§4.8, §6.8 of docs/REPLICATION.md).
 
-mod alarms;
 mod allowance;
 mod bodies;
 mod cleaner;
@@ -34,6 +33,7 @@ mod status;
 pub mod step;
 mod stream;
 mod takeover;
+mod timers;
 
 pub use settings::Settings;
 pub use shard::{Shard, Violation};

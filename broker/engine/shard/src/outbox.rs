@@ -24,14 +24,14 @@ impl Outboxes {
     /// it needs the lease.
     pub(crate) fn flush(
         &mut self,
-        within_reach: impl Fn(Process) -> bool,
-        mut say: impl FnMut(Process, ToEntry),
+        is_linked: impl Fn(Process) -> bool,
+        mut send: impl FnMut(Process, ToEntry),
     ) -> bool {
         let mut leased = false;
         for (process, mut outbox) in std::mem::take(&mut self.0) {
-            if within_reach(process) {
+            if is_linked(process) {
                 leased |= outbox.is_leased();
-                outbox.drain(|message| say(process, message));
+                outbox.drain(|message| send(process, message));
             }
         }
         leased
@@ -111,28 +111,28 @@ impl Outbox {
 
     /// Sends everything in causal order: settles and returns, which end a hold, come before
     /// deliveries, which begin one.
-    fn drain(&mut self, mut say: impl FnMut(ToEntry)) {
+    fn drain(&mut self, mut send: impl FnMut(ToEntry)) {
         for (session, confirms) in self.confirmed.drain(..) {
-            say(ToEntry::Confirmed { session, confirms });
+            send(ToEntry::Confirmed { session, confirms });
         }
         for (session, ranges) in self.refused.drain(..) {
-            say(ToEntry::Refused { session, ranges, partitions: 1 });
+            send(ToEntry::Refused { session, ranges, partitions: 1 });
         }
         for (session, from) in self.again.drain(..) {
-            say(ToEntry::Again { session, from });
+            send(ToEntry::Again { session, from });
         }
         if !self.settled.is_empty() {
-            say(ToEntry::Settled { offsets: std::mem::take(&mut self.settled) });
+            send(ToEntry::Settled { offsets: std::mem::take(&mut self.settled) });
         }
         if !self.returned.is_empty() {
-            say(ToEntry::Returned { offsets: std::mem::take(&mut self.returned) });
+            send(ToEntry::Returned { offsets: std::mem::take(&mut self.returned) });
         }
-        self.consuming.drain(..).for_each(&mut say);
-        self.named.drain(..).for_each(&mut say);
-        self.reads.drain(..).for_each(&mut say);
+        self.consuming.drain(..).for_each(&mut send);
+        self.named.drain(..).for_each(&mut send);
+        self.reads.drain(..).for_each(&mut send);
         if !self.deliveries.is_empty() {
-            say(ToEntry::Deliver { deliveries: std::mem::take(&mut self.deliveries), floor: self.floor });
+            send(ToEntry::Deliver { deliveries: std::mem::take(&mut self.deliveries), floor: self.floor });
         }
-        self.answers.drain(..).for_each(&mut say);
+        self.answers.drain(..).for_each(&mut send);
     }
 }

@@ -15,7 +15,7 @@ use crate::bodies::Budget;
 use crate::settings::Settings;
 
 /// The number of dropped pages whose ends are remembered.
-const ENDS: usize = 64;
+const MAX_ENDS: usize = 64;
 /// This many pages may exceed a queue's share of the cache. One entry can fill that share, and the page that is read
 /// ahead would then evict the one that is being delivered.
 const MIN_PAGES: usize = 4;
@@ -135,7 +135,7 @@ impl Pages {
         let Some(page) = self.pages.remove(&key) else { return };
         self.bytes -= page.bytes;
         budget.used -= page.bytes;
-        if self.ends.len() == ENDS {
+        if self.ends.len() == MAX_ENDS {
             self.ends.pop_front();
         }
         self.ends.push_back((page.offsets.end, page.then));

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_tells_when_its_messages_are_due() {
+    fn due_times_are_derived_from_the_log() {
         let annotations = Annotations { delay: Some(50), ..Annotations::default() };
         let delayed =
             Message { envelope: Envelope { annotations, ..Envelope::default() }.encode(), ..Message::default() };

@@ -5,7 +5,7 @@ use warren_replication::types::Index;
 
 /// The next read of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ReadTarget {
     /// The entry that holds this offset.
     Offset(u64),
     /// The entries from this index on, as the offset was not in those before.
@@ -26,13 +26,13 @@ impl Seek {
     }
 
     /// Where to continue if the last read did not reach the message. Returned only once.
-    pub(crate) fn next(&mut self) -> Option<Wanted> {
-        self.next.take().map(|(index, offset)| Wanted::Index(index, offset))
+    pub(crate) fn next(&mut self) -> Option<ReadTarget> {
+        self.next.take().map(|(index, offset)| ReadTarget::Index(index, offset))
     }
 
     /// The read was started under this number.
-    pub(crate) fn asked(&mut self, request: u64, wanted: Wanted) {
-        let (Wanted::Offset(want) | Wanted::Index(_, want)) = wanted;
+    pub(crate) fn asked(&mut self, request: u64, wanted: ReadTarget) {
+        let (ReadTarget::Offset(want) | ReadTarget::Index(_, want)) = wanted;
         self.reading = Some((request, want));
     }
 

@@ -16,7 +16,6 @@ use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Action, Event};
 use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 
-use crate::alarms::Alarms;
 use crate::bodies::Budget;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster_view::Cluster;
@@ -26,6 +25,7 @@ use crate::settings::Settings;
 use crate::standby::Contents;
 use crate::status;
 use crate::step::{Effects, Input, Scheduled, ToChannel};
+use crate::timers::Timers;
 
 pub use invariants::Violation;
 
@@ -64,7 +64,7 @@ pub struct Shard {
     /// Queues that are awake, and when each was last found in use; oldest first.
     awake: VecDeque<(Moment, QueueId)>,
     /// Queues that need a turn at a known time.
-    alarms: Alarms,
+    timers: Timers,
     /// Queues whose next log entry is still gathering, and when the first of them has to be
     /// written.
     gathering: Vec<QueueId>,
@@ -93,7 +93,7 @@ impl Shard {
             touched: Vec::new(),
             ticking: VecDeque::new(),
             awake: VecDeque::new(),
-            alarms: Alarms::default(),
+            timers: Timers::default(),
             gathering: Vec::new(),
             due: None,
             actions: Vec::new(),
@@ -124,9 +124,9 @@ impl Shard {
     /// The first messages in a delay queue that are due after this time and offset, in the order in
     /// which they are due; at most so many. `None` unless this process leads it and knows them all.
     #[must_use]
-    pub fn scheduled(&self, room: QueueId, after: (u64, u64), most: usize) -> Option<Vec<Scheduled>> {
-        let local = self.queues.get(&room)?;
-        let (found, replica) = (local.leader()?.scheduled(after, most)?, &local.copy()?.replica);
+    pub fn scheduled(&self, delay_queue: QueueId, after: (u64, u64), limit: usize) -> Option<Vec<Scheduled>> {
+        let local = self.queues.get(&delay_queue)?;
+        let (found, replica) = (local.leader()?.scheduled(after, limit)?, &local.copy()?.replica);
         let place = |(due, offset)| Scheduled { due, offset, entry: replica.locate(Offset(offset)) };
         Some(found.into_iter().map(place).collect())
     }
@@ -205,7 +205,7 @@ impl Shard {
                 ticking.push_back(*queue);
             }
             if let Some(at) = local.due_at(clock).filter(|_| !local.ticking) {
-                self.alarms.set(*queue, &mut local.alarm, at);
+                self.timers.set(*queue, &mut local.timer, at);
             }
             if let Some(due) = local.copy().and_then(|copy| copy.replica.due()) {
                 self.due = Some(self.due.unwrap_or(due).min(due));
@@ -261,9 +261,9 @@ impl Shard {
         self.cluster.lease = now.min(self.cluster.lease);
         for (to, queue, message) in std::mem::take(&mut effects.messages) {
             match message {
-                QueueMessage::ToEntry(_, said) if needs_lease(&said) => {
+                QueueMessage::ToEntry(_, message) if needs_lease(&message) => {
                     let Some(local) = self.queues.get_mut(&queue) else { continue };
-                    local.hold_back(to, said);
+                    local.hold_back(to, message);
                     touch(local, queue, &mut self.touched);
                 }
                 message => effects.messages.push((to, queue, message)),
@@ -357,7 +357,7 @@ impl Shard {
                 }
             }
             Input::Read { request, entries } => {
-                effects.reads.extend(self.reads.next_in_turn(request));
+                effects.reads.extend(self.reads.next_background(request));
                 let Some(asked) = self.reads.answered(request) else { return };
                 let copy = self.queues.get(&asked.queue).and_then(LocalQueue::copy);
                 if copy.is_some_and(|copy| copy.life == asked.life) {
@@ -385,7 +385,7 @@ impl Shard {
                 self.highest = self.highest.max(Some(queue.base()));
                 self.delete_partition(queue);
                 if let Some(local) = self.queues.remove(&queue) {
-                    self.alarms.cancel(queue, local.alarm);
+                    self.timers.cancel(queue, local.timer);
                     self.with_turn(queue, effects, |_, turn| local.deleted(turn));
                 }
             }
@@ -395,7 +395,7 @@ impl Shard {
                 self.cluster.boots.insert(node, boot);
                 // The previous process is kept, as it may have led queues until a moment ago.
                 self.cluster.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
-                self.each_led(effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
+                self.for_each_led(effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
             }
             Input::Forgotten(node) => {
                 self.cluster.boots.remove(&node);
@@ -404,13 +404,13 @@ impl Shard {
                 if self.cluster.lost != lost {
                     self.cluster.lost = lost;
                     // The queues led here react at the end of the turn.
-                    self.each_led(effects, |_, _| {});
+                    self.for_each_led(effects, |_, _| {});
                 }
             }
             Input::Lease(until) => self.cluster.lease = until,
             Input::DiskLow(is_low) => {
                 self.cluster.is_disk_low = is_low;
-                self.each(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);
+                self.for_each_queue(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);
             }
             Input::Status { request, queues } => {
                 let statuses = queues.into_iter().filter_map(|queue| {
@@ -468,7 +468,7 @@ impl Shard {
     }
 
     /// Lets one queue act within this turn.
-    fn with(&mut self, queue: QueueId, effects: &mut Effects, act: impl FnOnce(&mut LocalQueue, &mut Turn<'_>)) {
+    fn with(&mut self, queue: QueueId, effects: &mut Effects, action: impl FnOnce(&mut LocalQueue, &mut Turn<'_>)) {
         self.with_turn(queue, effects, |queues, turn| {
             let (queues, touched) = queues;
             let local = queues.entry(queue).or_insert_with(|| LocalQueue::new(queue));
@@ -478,9 +478,9 @@ impl Shard {
                 client.begin();
             }
             local.wake(turn);
-            act(local, turn);
+            action(local, turn);
             // The next queue must not find any of it.
-            local.absorb(turn);
+            local.run_actions(turn);
         });
     }
 
@@ -489,7 +489,7 @@ impl Shard {
         &mut self,
         queue: QueueId,
         effects: &mut Effects,
-        act: impl FnOnce((&mut FxHashMap<QueueId, LocalQueue>, &mut Vec<QueueId>), &mut Turn<'_>),
+        action: impl FnOnce((&mut FxHashMap<QueueId, LocalQueue>, &mut Vec<QueueId>), &mut Turn<'_>),
     ) {
         let replied = effects.replies.len();
         let mut turn = Turn {
@@ -499,28 +499,28 @@ impl Shard {
             reads: &mut self.reads,
             actions: &mut self.actions,
         };
-        act((&mut self.queues, &mut self.touched), &mut turn);
+        action((&mut self.queues, &mut self.touched), &mut turn);
         self.set_aside(queue, &mut effects.replies, replied);
     }
 
     /// Lets every chosen queue act, in the order of their ids.
-    fn each(
+    fn for_each_queue(
         &mut self,
         effects: &mut Effects,
         choose: impl Fn(&mut LocalQueue) -> bool,
-        mut act: impl FnMut(&mut LocalQueue, &mut Turn<'_>),
+        mut action: impl FnMut(&mut LocalQueue, &mut Turn<'_>),
     ) {
         let mut chosen: Vec<QueueId> =
             self.queues.iter_mut().filter_map(|(queue, local)| choose(local).then_some(*queue)).collect();
         chosen.sort_unstable();
         for queue in chosen {
-            self.with(queue, effects, &mut act);
+            self.with(queue, effects, &mut action);
         }
     }
 
     /// Lets every queue act that is led here.
-    fn each_led(&mut self, effects: &mut Effects, act: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
-        self.each(effects, |local| local.is_leading(), act);
+    fn for_each_led(&mut self, effects: &mut Effects, action: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
+        self.for_each_queue(effects, |local| local.is_leading(), action);
     }
 }
 
@@ -529,7 +529,7 @@ impl Shard {
 fn touch(local: &mut LocalQueue, queue: QueueId, touched: &mut Vec<QueueId>) -> bool {
     let new = !std::mem::replace(&mut local.touched, true);
     if new {
-        local.figures = None;
+        local.summary = None;
         touched.push(queue);
     }
     new

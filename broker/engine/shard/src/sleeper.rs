@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// What does not fit into this many bytes stays awake. That bounds the time to pack and to wake.
-const LARGEST: usize = 4 << 10;
+const MAX_PACKED_BYTES: usize = 4 << 10;
 
 /// A boxed value that can be put to sleep, and wakes when it is used.
 #[derive(Debug)]
@@ -29,9 +29,10 @@ impl<T: Serialize + DeserializeOwned> Sleeper<T> {
     /// Packs the value, unless it is too large.
     pub(crate) fn sleep(&mut self) {
         if self.packed.is_none() {
-            self.packed = postcard::to_slice(&**self, &mut [0; LARGEST]).ok().map(|packed| Box::from(&*packed));
+            self.packed =
+                postcard::to_slice(&**self, &mut [0; MAX_PACKED_BYTES]).ok().map(|packed| Box::from(&*packed));
         }
-        self.sleep_on();
+        self.sleep_if_unchanged();
     }
 
     /// Stays awake, but without the spare room of its maps and lists, which a clone lacks. A value that
@@ -40,13 +41,13 @@ impl<T: Serialize + DeserializeOwned> Sleeper<T> {
     where
         T: Clone,
     {
-        if postcard::to_slice(&**self, &mut [0; LARGEST]).is_ok() {
+        if postcard::to_slice(&**self, &mut [0; MAX_PACKED_BYTES]).is_ok() {
             **self = T::clone(self);
         }
     }
 
     /// Goes back to sleep if it was woken only to be read.
-    pub(crate) fn sleep_on(&mut self) {
+    pub(crate) fn sleep_if_unchanged(&mut self) {
         if self.packed.is_some() {
             self.awake.take();
         }
@@ -100,16 +101,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sleep_loses_no_change(steps in prop::collection::vec((0..4, 0..2 * LARGEST, any::<u8>()), 0..30)) {
+        fn sleep_loses_no_change(steps in prop::collection::vec((0..4, 0..2 * MAX_PACKED_BYTES, any::<u8>()), 0..30)) {
             let (mut sleeper, mut plain) = (Sleeper::new(Vec::new()), Vec::new());
             for (step, length, byte) in steps {
                 match step {
                     0 => {
                         sleeper.sleep();
                         // Two bytes hold the length.
-                        prop_assert_eq!(sleeper.is_asleep(), plain.len() + 2 <= LARGEST);
+                        prop_assert_eq!(sleeper.is_asleep(), plain.len() + 2 <= MAX_PACKED_BYTES);
                     }
-                    1 => sleeper.sleep_on(),
+                    1 => sleeper.sleep_if_unchanged(),
                     2 => prop_assert_eq!(&*sleeper, &plain),
                     _ => {
                         sleeper.resize(length, byte);

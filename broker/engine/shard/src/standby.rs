@@ -118,7 +118,7 @@ impl Update {
             let messages: Vec<_> =
                 run.iter().map(|(offset, _, message)| (offset.0 + 1, sealed(message.clone()))).collect();
             let mut terms = Terms { copies_stream: matches!(rules.kind, Kind::Stream { .. }), ..Terms::default() };
-            if dedup_keys::asks(rules) {
+            if dedup_keys::is_enabled(rules) {
                 dedup_keys::terms(rules, &messages, &mut terms);
             }
             // By the origins, a site that comes back after a takeover hands over only what the copy never had.
@@ -134,7 +134,7 @@ impl Update {
             log.propose(Proposal::Publish { session, floor, prev: 0, messages, terms: Some(Box::new(terms)) });
         }
         if let Some(saved) = saved.filter(|_| rules.format_4) {
-            for proposal in saved.replace(log.queue_state(), dedup_keys::most(rules)) {
+            for proposal in saved.replace(log.queue_state(), dedup_keys::max_keys(rules)) {
                 log.propose(proposal);
             }
         }

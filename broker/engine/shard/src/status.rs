@@ -7,17 +7,17 @@ use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster_view::ClusterView;
-use crate::local_queue::{Copy, LocalQueue};
+use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::settings::Settings;
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 use crate::stream::Stream;
-use crate::takeover::Waits;
+use crate::takeover::Blocker;
 
 /// What a status says of a queue's replica and leader side, and does not change as time passes. A
 /// sleeping queue keeps it, since all queues are asked every few seconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Figures {
+pub(crate) struct Summary {
     counts: Counts,
     live_log: u64,
     tables: Tables,
@@ -33,7 +33,7 @@ pub(crate) struct Figures {
     damage: Option<Damage>,
 }
 
-impl Figures {
+impl Summary {
     fn of(local: &LocalQueue, settings: &Settings) -> Self {
         let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
         let (counts, inherited) = match (local.stream(), leader) {
@@ -47,7 +47,7 @@ impl Figures {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             live_log: replica.map_or(0, live_log),
             tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
-            deferred: leader.map_or(0, |leader| leader.moves.deferred()),
+            deferred: leader.map_or(0, |leader| leader.transfers.deferred()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
             totals: replica.map(Totals::of).unwrap_or_default(),
             inherited,
@@ -62,30 +62,30 @@ impl Figures {
 }
 
 /// The figures of a queue, what its deliveries wait for, and the mirrors that trail or are not in sync.
-fn look(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Figures, Option<Waits>, Vec<MirrorStatus>) {
+fn summarize(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Summary, Option<Blocker>, Vec<MirrorStatus>) {
     // Only the lease can end without a turn for the queue.
-    if let Some(figures) = local.figures.as_deref().filter(|_| cluster.leased()) {
-        return (figures.clone(), None, Vec::new());
+    if let Some(summary) = local.summary.as_deref().filter(|_| cluster.leased()) {
+        return (summary.clone(), None, Vec::new());
     }
-    let figures = Figures::of(local, cluster.settings);
+    let summary = Summary::of(local, cluster.settings);
     let waits = match local.stream() {
-        Some(stream) => stream.counts().is_none().then_some(Waits::Log),
+        Some(stream) => stream.counts().is_none().then_some(Blocker::Log),
         None => local.leader().and_then(|leader| leader.waits(cluster)),
     };
     let led = local.copy().filter(|_| local.is_leading());
     let mut mirrors = led.map(|copy| copy.replica.mirrors(cluster.now)).unwrap_or_default();
     mirrors.retain(|mirror| !mirror.in_sync || mirror.lag.is_some());
     if local.used.is_none() && !local.touched && waits.is_none() && mirrors.is_empty() {
-        local.figures.insert(Sleeper::new(figures.clone())).sleep();
+        local.summary.insert(Sleeper::new(summary.clone())).sleep();
     }
-    (figures, waits, mirrors)
+    (summary, waits, mirrors)
 }
 
 /// The status of a queue; `None` if the applied catalog has not shown it yet.
 pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
-    let (figures, waits, mirrors) = look(local, cluster);
-    local.sleep_on();
-    let Figures {
+    let (summary, waits, mirrors) = summarize(local, cluster);
+    local.sleep_if_unchanged();
+    let Summary {
         counts,
         live_log,
         tables,
@@ -99,7 +99,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         log,
         checkpoint,
         damage,
-    } = figures;
+    } = summary;
     let Counts { ready, unacked, bytes, consumers, wanting } = counts;
     // Every partition has all consumers. Their prefetch may be in use at any, so room here says nothing.
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
@@ -122,21 +122,21 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         )
     } else {
         match waits {
-            None => ("running", alone(assignment).unwrap_or_default()),
-            Some(Waits::Log) => {
+            None => ("running", backup_warning(assignment).unwrap_or_default()),
+            Some(Blocker::Log) => {
                 ("taking-over", "the new leader is reconciling the mirrors; deliveries resume shortly".to_owned())
             }
-            Some(Waits::Predecessor) => (
+            Some(Blocker::Predecessor) => (
                 "taking-over",
                 "messages that the previous leader may have delivered wait until its lease has expired".to_owned(),
             ),
-            Some(Waits::Claims) => (
+            Some(Blocker::Claims) => (
                 "taking-over",
                 "the new leader is collecting unacknowledged deliveries from all nodes; deliveries resume shortly"
                     .to_owned(),
             ),
-            Some(Waits::Successor) => ("handing-over", "leadership is being transferred to another node".to_owned()),
-            Some(Waits::Lease) => {
+            Some(Blocker::Successor) => ("handing-over", "leadership is being transferred to another node".to_owned()),
+            Some(Blocker::Lease) => {
                 ("paused", "the leader cannot reach a majority of the nodes: deliveries are paused".to_owned())
             }
         }
@@ -193,7 +193,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
 
 /// A warning that the queue would stop if its leader failed, as no mirror is within `max-lag`
 /// (§4.2).
-fn alone(assignment: &Assignment) -> Option<String> {
+fn backup_warning(assignment: &Assignment) -> Option<String> {
     assignment
         .lacks_backup()
         .then(|| "no backup is within max-lag: failover is not possible if the leader fails".to_owned())
@@ -213,7 +213,7 @@ fn live_log(replica: &Replica) -> u64 {
 }
 
 /// All messages of a stream count as ready, also those that are delivered and not acknowledged.
-fn stream_counts(stream: &Stream, copy: Option<&Copy>) -> Option<Counts> {
+fn stream_counts(stream: &Stream, copy: Option<&LocalReplica>) -> Option<Counts> {
     let (consumers, unacked) = stream.counts()?;
     let live = copy?.replica.queue_state().live();
     let bytes =

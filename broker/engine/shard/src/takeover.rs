@@ -17,7 +17,7 @@ const OUTAGE: u64 = 30_000_000;
 
 /// Why a leader does not serve consumers yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Waits {
+pub(crate) enum Blocker {
     /// The inherited log is not committed.
     Log,
     /// The predecessor's lease may still run, and it may reach a client.
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_self_has_ended_but_not_those_that_a_boot_beyond_stands_for() {
+    fn only_an_earlier_boot_of_this_node_needs_no_lease_wait() {
         let of = |node, boot| Process { node: NodeId(node), incarnation: Incarnation(1), boot: Boot(boot) };
         assert!(over_at_once(of(1, 2)) && over_at_once(of(1, 3)));
         assert!(!over_at_once(of(2, 1)) && !over_at_once(of(1, u64::MAX)));

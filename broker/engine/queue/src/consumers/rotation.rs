@@ -6,12 +6,12 @@ use std::hash::Hash;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Consumers, stands};
-use crate::line::Line;
+use super::{Consumers, is_listed};
 use crate::selections::SelectionId;
+use crate::wait_list::WaitList;
 
 /// A line for each consumer priority.
-pub(super) type Rotation = BTreeMap<Reverse<i32>, Line>;
+pub(super) type Rotation = BTreeMap<Reverse<i32>, WaitList>;
 
 /// The consumers that have the same selector.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -39,12 +39,12 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             Some(id) => &self.selective.get(&id)?.rotation,
             None => &self.rotation,
         };
-        rotation.values().find_map(Line::front)
+        rotation.values().find_map(WaitList::front)
     }
 
     /// Whether a consumer without a negative priority has room, or would ask its channel for a share.
     pub(crate) fn is_wanting(&self) -> bool {
-        let has_room = |rotation: &Rotation| rotation.range(..=Reverse(0)).any(|(_, line)| !line.is_empty());
+        let has_room = |rotation: &Rotation| rotation.range(..=Reverse(0)).any(|(_, wait_list)| !wait_list.is_empty());
         self.awaiting_shares > 0 || has_room(&self.rotation) || self.selective.values().any(|it| has_room(&it.rotation))
     }
 
@@ -70,7 +70,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(super) fn leave_selection(&mut self, selection: Option<SelectionId>) {
         let Some((id, selective)) = selection.and_then(|id| Some((id, self.selective.get_mut(&id)?))) else { return };
         selective.attached -= 1;
-        selective.rotation.retain(|_, line| !line.is_empty());
+        selective.rotation.retain(|_, wait_list| !wait_list.is_empty());
         if selective.attached == 0 {
             self.selective.remove(&id);
         }
@@ -93,11 +93,11 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             self.next_turn = self.next_turn.saturating_add(1);
             let selective = consumer.selection.and_then(|id| self.selective.get_mut(&id));
             let rotation = selective.map_or(&mut self.rotation, |selective| &mut selective.rotation);
-            let line = match options.site.and_then(|site| self.links.get_mut(site as usize)) {
-                Some(links) => &mut links.line,
+            let wait_list = match options.site.and_then(|site| self.links.get_mut(site as usize)) {
+                Some(links) => &mut links.wait_list,
                 None => rotation.entry(Reverse(options.priority)).or_default(),
             };
-            line.enter(slot, ticket);
+            wait_list.enter(slot, ticket);
         }
     }
 
@@ -111,12 +111,12 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let options = consumer.options;
         let selective = consumer.selection.and_then(|id| self.selective.get_mut(&id));
         let rotation = selective.map_or(&mut self.rotation, |selective| &mut selective.rotation);
-        let line = match options.site.and_then(|site| self.links.get_mut(site as usize)) {
-            Some(links) => Some(&mut links.line),
+        let wait_list = match options.site.and_then(|site| self.links.get_mut(site as usize)) {
+            Some(links) => Some(&mut links.wait_list),
             None => rotation.get_mut(&Reverse(options.priority)),
         };
-        if let Some(line) = line {
-            line.leave(ticket, |place| stands(&self.slots, place));
+        if let Some(wait_list) = wait_list {
+            wait_list.leave(ticket, |place| is_listed(&self.slots, place));
         }
     }
 }

@@ -19,9 +19,9 @@ use table::Table;
 /// The `published` of a member that has left.
 const GONE: u32 = u32::MAX;
 /// Spare capacity up to this many elements is kept until the queue is idle.
-const SPARE: usize = 1 << 16;
+const MAX_SPARE: usize = 1 << 16;
 /// The number of groups up to which [`Groups::candidates`] returns all of them.
-const SAMPLE: usize = 16_384;
+const MAX_SAMPLE: usize = 16_384;
 /// Longer names are truncated to this many bytes.
 const MAX_NAME: usize = 255;
 
@@ -92,7 +92,7 @@ pub(crate) struct Groups {
     base: u32,
     gone: usize,
     by_hash: Table,
-    /// The names that exceed a [`Prefix`], of at most [`SAMPLE`] groups.
+    /// The names that exceed a [`Prefix`], of at most [`MAX_SAMPLE`] groups.
     long_names: FxHashMap<u64, Box<[u8]>>,
     /// The group that [`Self::any`] found last.
     last_match: Cell<u64>,
@@ -111,7 +111,7 @@ impl Groups {
         self.members.push_back(Member { offset, group: hash, next: 0, published });
         let new = || Group { hash, first: position, last: position, len: 0, name: Prefix::of(name) };
         let is_first = self.by_hash.get_or_insert_with(hash, new).append(position, &mut self.members, self.base);
-        if is_first && name.len() > PREFIX_BYTES && self.long_names.len() < SAMPLE {
+        if is_first && name.len() > PREFIX_BYTES && self.long_names.len() < MAX_SAMPLE {
             self.long_names.insert(hash, name[..name.len().min(MAX_NAME)].into());
         }
         is_first
@@ -184,7 +184,7 @@ impl Groups {
             }
             self.gone = 0;
         }
-        if self.by_hash.capacity() > SPARE + self.len() * 4 {
+        if self.by_hash.capacity() > MAX_SPARE + self.len() * 4 {
             self.by_hash.shrink();
         }
     }
@@ -221,13 +221,13 @@ impl Groups {
     /// The groups among which to look for the deepest and the oldest, at a bounded cost. Of too many groups,
     /// these are the ones of the oldest messages and of an even sample of all messages.
     pub(crate) fn candidates(&self) -> Vec<Group> {
-        if self.len() <= SAMPLE {
+        if self.len() <= MAX_SAMPLE {
             return self.by_hash.iter().collect();
         }
         // A fixed stride would miss groups that publish in a regular pattern.
-        let stride = self.members.len() / SAMPLE;
+        let stride = self.members.len() / MAX_SAMPLE;
         let jitter = |nth: usize| ((nth as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % stride;
-        let indexes = (0..SAMPLE).flat_map(|nth| [nth, nth * stride + jitter(nth)]);
+        let indexes = (0..MAX_SAMPLE).flat_map(|nth| [nth, nth * stride + jitter(nth)]);
         let mut hashes: Vec<u64> = indexes.map(|index| self.members.at(index).group).collect();
         hashes.sort_unstable();
         hashes.dedup();
@@ -282,12 +282,12 @@ mod tests {
     #[test]
     fn the_sample_of_many_groups_includes_the_oldest_and_a_deep_one() {
         let mut groups = Groups::default();
-        let count = 4 * SAMPLE as u64;
+        let count = 4 * MAX_SAMPLE as u64;
         for offset in 0..count {
             groups.push(offset, of(if offset > count / 2 && offset % 100 == 1 { u64::MAX } else { offset }));
         }
         let candidates = groups.candidates();
-        assert!(candidates.len() <= 2 * SAMPLE);
+        assert!(candidates.len() <= 2 * MAX_SAMPLE);
         assert!(candidates.iter().any(|group| group.len > 300));
         assert!(candidates.iter().any(|group| groups.first_of(group).0 == 0));
     }

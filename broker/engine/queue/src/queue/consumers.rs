@@ -23,7 +23,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let (selection, was) = (self.consumers.selection(key), self.consumers.detach(key));
         self.release_if_unused(selection);
         if self.open {
-            self.consumers.succeed_active();
+            self.consumers.elect_active();
         }
         was
     }

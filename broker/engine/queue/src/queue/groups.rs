@@ -100,7 +100,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     fn state_of(&self, offset: u64) -> &'static str {
         match self.holds.get(&offset) {
             _ if self.ready.contains(offset) => "ready",
-            _ if self.resting.contains(offset) => "delayed",
+            _ if self.delayed.contains(offset) => "delayed",
             Some(hold) if hold.stage == Stage::Settling => "leaving",
             _ if self.leaving.contains(offset) => "leaving",
             _ => "unacknowledged",

@@ -17,7 +17,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The first rule that does not hold.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let held = |offset: &u64| {
-            !self.ready.contains(*offset) && !self.leaving.contains(*offset) && !self.resting.contains(*offset)
+            !self.ready.contains(*offset) && !self.leaving.contains(*offset) && !self.delayed.contains(*offset)
         };
         let leaving = self.holds.values().filter(|hold| hold.stage != Stage::Held).count() as u64;
         let returning = self.holds.values().filter(|hold| hold.stage == Stage::Returning).count() as u64;
@@ -28,7 +28,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             (live, "what leaves is not ready"),
             (leaving == self.leaving_holds, "what leaves its holder is counted"),
             (returning == self.returning_holds, "returns under way are counted"),
-            (self.consumers_know(), "who has messages knows how many"),
+            (self.are_hold_counts_consistent(), "who has messages knows how many"),
             (self.consumers.keys().len() as u64 == self.consumers.all_attached(), "who is attached is counted"),
         ];
         let broken = rules.into_iter().find(|(holds, _)| !holds);
@@ -37,12 +37,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Whether each consumer's numbers of messages, held in all and counted towards prefetch, are
     /// right.
-    fn consumers_know(&self) -> bool {
+    fn are_hold_counts_consistent(&self) -> bool {
         let mut slots = vec![(0, 0); self.consumers.slots().count()];
         for hold in self.holds.values() {
-            if let Some((held, named)) = slots.get_mut(hold.slot as usize) {
+            if let Some((held, hold_count)) = slots.get_mut(hold.slot as usize) {
                 *held += u32::from(hold.stage != Stage::Settling);
-                *named += 1;
+                *hold_count += 1;
             }
         }
         self.consumers.slots().eq(slots)

@@ -9,12 +9,12 @@
 //! is committed, so nothing has to be undone when a commit takes long.
 
 mod consumers;
-mod demands;
+mod delayed;
 mod groups;
 mod invariants;
-mod notices;
+mod limits;
+mod notifications;
 mod reserved;
-mod resting;
 mod selective;
 mod upcoming;
 
@@ -28,11 +28,11 @@ use crate::ready::Ready;
 use crate::rules::{Kind, Rules};
 use crate::sizes::Sizes;
 use crate::timetable::Timetable;
+use delayed::Delayed;
 pub use groups::{GroupSummary, TopGroups};
 pub use invariants::Violation;
-use notices::Notices;
+use notifications::Notifications;
 use reserved::Reserved;
-use resting::Resting;
 pub use selective::Contender;
 use warren_ranges::RangeSet;
 
@@ -136,7 +136,7 @@ pub struct Queue<K> {
     /// Messages reserved for other sites.
     reserved: Reserved,
     /// Messages that nobody gets for a while.
-    resting: Resting,
+    delayed: Delayed,
     /// The number of holds whose settle or return is on its way into the log.
     leaving_holds: u64,
     /// The number of those that return.
@@ -151,7 +151,7 @@ pub struct Queue<K> {
     /// When messages are due, wherever they are.
     timetable: Timetable,
     is_behind: bool,
-    notices: Notices,
+    notifications: Notifications,
     /// Messages that came due while they were held and have been returned since. They are leaving.
     overdue: Vec<u64>,
     /// False after a takeover until the entry nodes had time to claim. Until then nothing is
@@ -177,7 +177,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             leaving: RangeSet::default(),
             holds: FxHashMap::default(),
             reserved: Reserved::default(),
-            resting: Resting::default(),
+            delayed: Delayed::default(),
             leaving_holds: 0,
             returning_holds: 0,
             next,
@@ -185,7 +185,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             watermark: 0,
             timetable: Timetable::default(),
             is_behind: false,
-            notices: Notices::default(),
+            notifications: Notifications::default(),
             overdue: Vec::new(),
             open: false,
             consumers: Consumers::new(window),
@@ -225,7 +225,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Applies changed rules.
     pub fn adopt(&mut self, rules: &Rules) {
         self.ready.adopt(rules);
-        self.resting.in_room = rules.kind == Kind::Delayed;
+        self.delayed.is_delay_queue = rules.kind == Kind::Delayed;
         self.consumers.adopt(rules);
         if self.open {
             self.consumers.choose_active();
@@ -353,7 +353,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let place = match self.consumers.site(&key) {
             site if self.reserved.contains(offset) => self.reserved.claim(offset, site),
             // By this leader's clock, the message's delivery time may not have come yet.
-            None => self.ready.remove(offset).or_else(|| self.resting.take(offset)).map(|lane| (lane, false)),
+            None => self.ready.remove(offset).or_else(|| self.delayed.take(offset)).map(|lane| (lane, false)),
             Some(_) => None,
         };
         let Some((lane, overdue)) = place else { return false };
@@ -368,7 +368,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if self.holds.get(&offset).is_none_or(|hold| hold.stage != Stage::Held) {
             return false;
         }
-        self.put_back(offset);
+        self.make_available(offset);
         true
     }
 
@@ -409,9 +409,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
                 Stage::Returning => self.returning_holds -= 1,
                 Stage::Held => self.leaving_holds += 1,
             }
-            self.consumers.leaves(hold.slot);
+            self.consumers.release_prefetch(hold.slot);
             Leave::Leaving
-        } else if self.ready.remove(offset).is_some() || self.resting.remove(offset) {
+        } else if self.ready.remove(offset).is_some() || self.delayed.remove(offset) {
             self.leaving.insert_one(offset);
             Leave::Leaving
         } else if self.leaving.contains(offset) {
@@ -425,7 +425,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     }
 
     /// Starts to return this message to the queue. False if it is not held, or is leaving already.
-    pub fn give_back(&mut self, offset: u64) -> bool {
+    pub fn start_return(&mut self, offset: u64) -> bool {
         let Some(hold) = self.holds.get_mut(&offset) else { return false };
         if hold.stage != Stage::Held {
             return false;
@@ -454,23 +454,23 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The settle is committed, so the message is gone. Returns its holder, if it had one.
     pub fn settled(&mut self, offset: u64) -> Option<K> {
         let holder = self.remove(offset);
-        self.forget_times_of_gone();
+        self.sweep_due_times();
         holder
     }
 
     #[inline]
     fn remove(&mut self, offset: u64) -> Option<K> {
-        self.notices.forget(offset);
+        self.notifications.forget(offset);
         let was_reserved = self.reserved.forget(offset);
         if let Some(hold) = self.holds.remove(&offset) {
             self.ready.forget(offset);
             self.sizes.remove(offset, Some(hold.weight).filter(|weight| *weight > 0));
-            return self.untie(hold);
+            return self.end_hold(hold);
         }
         let was_here = self.ready.remove(offset).is_some()
             || self.leaving.remove_one(offset)
             || was_reserved
-            || self.resting.remove(offset);
+            || self.delayed.remove(offset);
         self.ready.forget(offset);
         if was_here {
             self.sizes.remove(offset, None);
@@ -485,12 +485,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             // The return was not asked for in this epoch, so the message stays with its present
             // holder.
             Stage::Held => None,
-            Stage::Returning => self.put_back(offset),
+            Stage::Returning => self.make_available(offset),
             Stage::Settling => {
                 let hold = self.holds.remove(&offset)?;
                 self.reserved.forget(offset);
                 self.leaving.insert_one(offset);
-                self.untie(hold)
+                self.end_hold(hold)
             }
         }
     }
@@ -503,7 +503,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             || self.holds.contains_key(&offset)
             || self.leaving.contains(offset)
             || self.reserved.contains(offset)
-            || self.resting.contains(offset)
+            || self.delayed.contains(offset)
     }
 
     /// Whether this message is on its way out of the queue: acknowledged, purged or dead.
@@ -516,10 +516,11 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[must_use]
     pub fn counts(&self) -> Counts {
         // In a delay queue all messages wait alike.
-        let (waiting, resting) = if self.resting.in_room { (self.resting.len(), 0) } else { (0, self.resting.len()) };
+        let (waiting, delayed) =
+            if self.delayed.is_delay_queue { (self.delayed.len(), 0) } else { (0, self.delayed.len()) };
         Counts {
             ready: self.ready.all().len() + waiting,
-            unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + resting,
+            unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + delayed,
             consumers: self.consumers.attached(),
             bytes: self.sizes.bytes(),
             wanting: self.ready.unblocked().is_empty() && self.consumers.is_wanting(),
@@ -530,9 +531,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         count > 0 || offset < self.inherited
     }
 
-    fn put_back(&mut self, offset: u64) -> Option<K> {
+    fn make_available(&mut self, offset: u64) -> Option<K> {
         let hold = self.holds.remove(&offset)?;
-        if self.reserved.put_back(offset, hold.overdue) {
+        if self.reserved.make_available(offset, hold.overdue) {
             // It waits for the next link of its site.
         } else if hold.overdue {
             self.leaving.insert_one(offset);
@@ -540,20 +541,20 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         } else {
             self.ready.insert(offset, hold.lane);
         }
-        self.untie(hold)
+        self.end_hold(hold)
     }
 
     /// Ends a hold, for whatever reason. Returns the holder.
-    fn untie(&mut self, hold: Hold) -> Option<K> {
+    fn end_hold(&mut self, hold: Hold) -> Option<K> {
         let key = self.consumers.key(hold.slot);
         if hold.stage != Stage::Held {
             self.leaving_holds -= 1;
         }
         self.returning_holds -= u64::from(hold.stage == Stage::Returning);
         if hold.stage != Stage::Settling {
-            self.consumers.leaves(hold.slot);
+            self.consumers.release_prefetch(hold.slot);
         }
-        self.consumers.unnamed(hold.slot);
+        self.consumers.hold_ended(hold.slot);
         key
     }
 }

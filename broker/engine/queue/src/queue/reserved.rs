@@ -13,7 +13,7 @@ use warren_ranges::RangeSet;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Place {
     /// The record that reserves it is on its way into the log.
-    Coming,
+    Reserving,
     /// It is reserved, and no link has it.
     Waiting,
     /// A link has it, and the queue has a hold for it.
@@ -26,7 +26,7 @@ enum Place {
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Ticket {
+struct Reservation {
     site: u32,
     place: Place,
     /// The lane to which it returns when the reservation ends.
@@ -42,24 +42,24 @@ struct Site {
     /// Those of them that were reserved in this epoch and never given to a link.
     unsent: RangeSet,
     /// The numbers of reservations whose beginning or end is not committed yet.
-    coming: u64,
+    reserving: u64,
     leaving: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reserved {
-    tickets: FxHashMap<u64, Ticket>,
+    reservations: FxHashMap<u64, Reservation>,
     sites: Vec<Site>,
 }
 
 impl Reserved {
     pub(super) fn contains(&self, offset: u64) -> bool {
-        self.tickets.contains_key(&offset)
+        self.reservations.contains_key(&offset)
     }
 
     /// The number of reserved messages that no link has.
     pub(super) fn idle(&self) -> u64 {
-        self.sites.iter().map(|site| site.waiting.len() + site.coming + site.leaving).sum()
+        self.sites.iter().map(|site| site.waiting.len() + site.reserving + site.leaving).sum()
     }
 
     fn site(&mut self, site: u32) -> &mut Site {
@@ -72,11 +72,11 @@ impl Reserved {
 
     /// Ends a reservation, as the message leaves the queue or is ready again. Returns its ticket,
     /// if it had one.
-    fn end(&mut self, offset: u64) -> Option<Ticket> {
-        let ticket = self.tickets.remove(&offset)?;
-        let site = self.site(ticket.site);
-        match ticket.place {
-            Place::Coming => site.coming -= 1,
+    fn end(&mut self, offset: u64) -> Option<Reservation> {
+        let reservation = self.reservations.remove(&offset)?;
+        let site = self.site(reservation.site);
+        match reservation.place {
+            Place::Reserving => site.reserving -= 1,
             Place::Leaving => site.leaving -= 1,
             Place::Held { .. } => {}
             Place::Waiting => {
@@ -84,7 +84,7 @@ impl Reserved {
                 site.unsent.remove_one(offset);
             }
         }
-        Some(ticket)
+        Some(reservation)
     }
 
     /// The message leaves the queue. True if it was reserved.
@@ -94,44 +94,44 @@ impl Reserved {
 
     /// A link no longer has the message, so it waits for the next link of its site. False if it is
     /// not reserved.
-    pub(super) fn put_back(&mut self, offset: u64, overdue: bool) -> bool {
-        let Some(ticket) = self.tickets.get_mut(&offset) else { return false };
-        ticket.place = Place::Waiting;
-        ticket.overdue = overdue;
-        let site = ticket.site;
+    pub(super) fn make_available(&mut self, offset: u64, overdue: bool) -> bool {
+        let Some(reservation) = self.reservations.get_mut(&offset) else { return false };
+        reservation.place = Place::Waiting;
+        reservation.overdue = overdue;
+        let site = reservation.site;
         self.site(site).waiting.insert_one(offset);
         true
     }
 
     /// The message has come due. False if it is not reserved.
-    pub(super) fn is_due(&mut self, offset: u64) -> bool {
-        self.tickets.get_mut(&offset).map(|ticket| ticket.overdue = true).is_some()
+    pub(super) fn mark_due(&mut self, offset: u64) -> bool {
+        self.reservations.get_mut(&offset).map(|reservation| reservation.overdue = true).is_some()
     }
 
-    pub(super) fn forget_overdue(&mut self) {
-        self.tickets.values_mut().for_each(|ticket| ticket.overdue = false);
+    pub(super) fn clear_overdue(&mut self) {
+        self.reservations.values_mut().for_each(|reservation| reservation.overdue = false);
     }
 
     /// Sets the lane of a message whose priority has become known.
-    pub(super) fn learn(&mut self, offset: u64, lane: u8) {
-        if let Some(ticket) = self.tickets.get_mut(&offset) {
-            ticket.lane = lane;
+    pub(super) fn set_lane(&mut self, offset: u64, lane: u8) {
+        if let Some(reservation) = self.reservations.get_mut(&offset) {
+            reservation.lane = lane;
         }
     }
 
     /// A link of this site gets the message; `None` is a holder whose site is not known. Returns
     /// the message's lane, and whether the message has come due.
     pub(super) fn claim(&mut self, offset: u64, site: Option<u32>) -> Option<(u8, bool)> {
-        let ticket = self.tickets.get(&offset)?;
-        if ticket.place != Place::Waiting || site.is_some_and(|site| site != ticket.site) {
+        let reservation = self.reservations.get(&offset)?;
+        if reservation.place != Place::Waiting || site.is_some_and(|site| site != reservation.site) {
             return None;
         }
-        let (site, lane, overdue) = (ticket.site, ticket.lane, ticket.overdue);
+        let (site, lane, overdue) = (reservation.site, reservation.lane, reservation.overdue);
         let site = self.site(site);
         site.waiting.remove_one(offset);
         let first = site.unsent.remove_one(offset);
-        let ticket = self.tickets.get_mut(&offset)?;
-        ticket.place = Place::Held { first };
+        let reservation = self.reservations.get_mut(&offset)?;
+        reservation.place = Place::Held { first };
         Some((lane, overdue))
     }
 }
@@ -145,8 +145,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if !self.open || self.has_room() || self.has_groups() {
             return 0;
         }
-        let at_hand = self.reserved.sites.get(site as usize).map_or(0, |site| site.waiting.len() + site.coming);
-        self.consumers.room_of(site).saturating_sub(at_hand)
+        let pending = self.reserved.sites.get(site as usize).map_or(0, |site| site.waiting.len() + site.reserving);
+        self.consumers.room_of(site).saturating_sub(pending)
     }
 
     /// Reserves the next message for this site. It belongs to the site once that is committed
@@ -154,18 +154,21 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     pub fn reserve(&mut self, site: u32) -> Option<u64> {
         self.deliverable()?;
         let (offset, lane) = self.ready.pop()?;
-        self.reserved.site(site).coming += 1;
-        self.reserved.tickets.insert(offset, Ticket { site, place: Place::Coming, lane, overdue: false });
+        self.reserved.site(site).reserving += 1;
+        self.reserved.reservations.insert(offset, Reservation { site, place: Place::Reserving, lane, overdue: false });
         Some(offset)
     }
 
     /// The reservation of this message is committed.
     pub fn reserved(&mut self, offset: u64) {
-        let Some(ticket) = self.reserved.tickets.get_mut(&offset).filter(|t| t.place == Place::Coming) else { return };
-        ticket.place = Place::Waiting;
-        let site = ticket.site;
+        let Some(reservation) = self.reserved.reservations.get_mut(&offset).filter(|t| t.place == Place::Reserving)
+        else {
+            return;
+        };
+        reservation.place = Place::Waiting;
+        let site = reservation.site;
         let site = self.reserved.site(site);
-        site.coming -= 1;
+        site.reserving -= 1;
         site.waiting.insert_one(offset);
         site.unsent.insert_one(offset);
     }
@@ -174,14 +177,17 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     pub fn inherit_reserved(&mut self, offset: u64, site: u32) {
         let lane = self.ready.remove(offset).unwrap_or(0);
         self.reserved.site(site).waiting.insert_one(offset);
-        self.reserved.tickets.insert(offset, Ticket { site, place: Place::Waiting, lane, overdue: false });
+        self.reserved.reservations.insert(offset, Reservation { site, place: Place::Waiting, lane, overdue: false });
     }
 
     /// Whether the link that has this message is the only one that was ever given it, and only
     /// once. Then that link can say for certain that the message was not used.
     #[must_use]
     pub fn is_first_sent(&self, offset: u64) -> bool {
-        self.reserved.tickets.get(&offset).is_some_and(|ticket| ticket.place == Place::Held { first: true })
+        self.reserved
+            .reservations
+            .get(&offset)
+            .is_some_and(|reservation| reservation.place == Place::Held { first: true })
     }
 
     /// Whether a link of this site is attached.
@@ -248,9 +254,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     }
 
     fn leave_site(&mut self, offset: u64) {
-        let Some(ticket) = self.reserved.tickets.get_mut(&offset) else { return };
-        ticket.place = Place::Leaving;
-        let site = ticket.site;
+        let Some(reservation) = self.reserved.reservations.get_mut(&offset) else { return };
+        reservation.place = Place::Leaving;
+        let site = reservation.site;
         let site = self.reserved.site(site);
         site.waiting.remove_one(offset);
         site.unsent.remove_one(offset);
@@ -259,15 +265,15 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// The end of this message's reservation is committed.
     pub fn reclaimed(&mut self, offset: u64) {
-        let Some(ticket) = self.reserved.end(offset) else { return };
+        let Some(reservation) = self.reserved.end(offset) else { return };
         match self.holds.get_mut(&offset) {
             // It returns to its old lane once its link has returned it.
-            Some(hold) => hold.lane = ticket.lane,
-            None if ticket.overdue => {
+            Some(hold) => hold.lane = reservation.lane,
+            None if reservation.overdue => {
                 self.leaving.insert_one(offset);
                 self.overdue.push(offset);
             }
-            None => self.ready.insert(offset, ticket.lane),
+            None => self.ready.insert(offset, reservation.lane),
         }
     }
 }

@@ -33,7 +33,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.release_if_unused(selection);
         self.release_if_unused(before.filter(|_| before != selection));
         if self.open && result.is_ok() {
-            self.consumers.succeed_active();
+            self.consumers.elect_active();
         }
         result
     }

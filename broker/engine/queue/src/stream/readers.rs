@@ -26,7 +26,7 @@ pub struct Turn<K> {
 
 /// What a reader waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Waits {
+enum Awaits {
     /// Its turn.
     Turn,
     /// Room: for acknowledgements, or for deliveries to be written to its socket.
@@ -50,7 +50,7 @@ struct Reader {
     /// Sizes of the messages not yet written to the socket, oldest first.
     unwritten: VecDeque<u32>,
     unwritten_bytes: u64,
-    waits: Waits,
+    awaits: Awaits,
 }
 
 impl Reader {
@@ -137,7 +137,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
     /// Whether a reader waits at the end of the log, so that it gets the next message as soon as
     /// that is published.
     #[must_use]
-    pub fn is_one_at_the_end(&self) -> bool {
+    pub fn has_reader_at_end(&self) -> bool {
         !self.at_end.is_empty()
     }
 
@@ -157,7 +157,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
             credit: Credit::default(),
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
-            waits: Waits::Place,
+            awaits: Awaits::Place,
         };
         if self.readers.insert(key, reader).is_none() {
             self.order.push(key);
@@ -169,11 +169,11 @@ impl<K: Copy + Eq + Hash> Readers<K> {
 
     /// Sets the start position of a reader that waits for it. False if it does not, or has left.
     pub fn found(&mut self, key: &K, next: u64) -> bool {
-        let Some(reader) = self.readers.get_mut(key).filter(|reader| reader.waits == Waits::Place) else {
+        let Some(reader) = self.readers.get_mut(key).filter(|reader| reader.awaits == Awaits::Place) else {
             return false;
         };
         reader.next = next;
-        reader.waits = Waits::Room;
+        reader.awaits = Awaits::Room;
         self.wait(*key);
         true
     }
@@ -216,7 +216,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
     /// Ends the credit of a reader at the end of the log. Returns whether it has no credit left.
     pub fn drain(&mut self, key: &K) -> bool {
         let Some(reader) = self.readers.get_mut(key) else { return true };
-        if reader.waits == Waits::End {
+        if reader.awaits == Awaits::End {
             reader.credit.drain();
         }
         reader.credit.left() == 0
@@ -229,26 +229,26 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         }
         self.end = end;
         for key in std::mem::take(&mut self.at_end) {
-            if let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.waits == Waits::End) {
-                reader.waits = Waits::Room;
+            if let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.awaits == Awaits::End) {
+                reader.awaits = Awaits::Room;
                 self.wait(key);
             }
         }
     }
 
-    /// The next turn. The caller has to answer it by [`Self::gave`].
+    /// The next turn. The caller has to answer it by [`Self::sent`].
     pub fn turn(&mut self) -> Option<Turn<K>> {
         while let Some(key) = self.turns.pop_front() {
-            let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.waits == Waits::Turn) else {
+            let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.awaits == Awaits::Turn) else {
                 continue;
             };
             let (messages, bytes) = reader.room(self.window);
             // Its credit may have been lowered while it waited.
             if messages == 0 {
-                reader.waits = Waits::Room;
+                reader.awaits = Awaits::Room;
                 continue;
             }
-            reader.waits = Waits::Fetch;
+            reader.awaits = Awaits::Fetch;
             return Some(Turn { key, next: reader.next, messages, bytes });
         }
         None
@@ -256,7 +256,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
 
     /// The reader got messages of these sizes, in its turn or later, and continues at `next`. If
     /// `starved`, it waits until more messages have been [read from the log](Self::fetched).
-    pub fn gave(&mut self, key: &K, weights: impl Iterator<Item = u32>, next: u64, starved: bool) {
+    pub fn sent(&mut self, key: &K, weights: impl Iterator<Item = u32>, next: u64, starved: bool) {
         let Some(reader) = self.readers.get_mut(key) else { return };
         for weight in weights {
             reader.credit.spend();
@@ -266,9 +266,9 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         }
         reader.next = next;
         if starved && next < self.end {
-            reader.waits = Waits::Fetch;
+            reader.awaits = Awaits::Fetch;
         } else {
-            reader.waits = Waits::Room;
+            reader.awaits = Awaits::Room;
             self.wait(*key);
         }
     }
@@ -276,15 +276,15 @@ impl<K: Copy + Eq + Hash> Readers<K> {
     /// The messages that it waits for have been read, so it gets another turn. There are no
     /// messages between its position and `next`.
     pub fn fetched(&mut self, key: &K, next: u64) {
-        if let Some(reader) = self.readers.get_mut(key).filter(|reader| reader.waits == Waits::Fetch) {
+        if let Some(reader) = self.readers.get_mut(key).filter(|reader| reader.awaits == Awaits::Fetch) {
             reader.next = reader.next.max(next);
-            reader.waits = Waits::Room;
+            reader.awaits = Awaits::Room;
             self.wait(*key);
         }
     }
 
     fn wait_for_turn(&mut self, key: K) {
-        if self.readers.get(&key).is_some_and(|reader| reader.waits == Waits::Room) {
+        if self.readers.get(&key).is_some_and(|reader| reader.awaits == Awaits::Room) {
             self.wait(key);
         }
     }
@@ -294,13 +294,13 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         let (window, end) = (self.window, self.end);
         let Some(reader) = self.readers.get_mut(&key) else { return };
         if reader.next >= end {
-            reader.waits = Waits::End;
+            reader.awaits = Awaits::End;
             self.at_end.push(key);
         } else if reader.has_room(window) {
-            reader.waits = Waits::Turn;
+            reader.awaits = Awaits::Turn;
             self.turns.push_back(key);
         } else {
-            reader.waits = Waits::Room;
+            reader.awaits = Awaits::Room;
         }
     }
 }

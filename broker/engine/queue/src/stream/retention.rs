@@ -49,7 +49,7 @@ impl Retention {
         let mut span = spans.next()?;
         let mut excess: Option<Excess> = None;
         for next in spans {
-            let too_large = self.max_bytes.is_some_and(|most| span.bytes > most);
+            let too_large = self.max_bytes.is_some_and(|limit| span.bytes > limit);
             let too_old = oldest.is_some_and(|oldest| next.time <= oldest);
             if !too_large && !too_old {
                 break;
@@ -72,7 +72,7 @@ mod tests {
         /// §3: retention drops nothing that is younger than allowed, nothing that
         /// fits, and never the last span; what is left fits, as far as spans go.
         #[test]
-        fn only_what_is_too_old_or_too_much_goes(
+        fn only_expired_or_excess_spans_are_removed(
             parts in prop::collection::vec((1u64..9, 1u64..100, 0u64..50), 1..40),
             max_bytes in prop::option::of(0u64..2_000),
             max_age in prop::option::of(0u64..1_000),
@@ -93,7 +93,7 @@ mod tests {
             let keep = excess.map(|excess| excess.keep_from);
             let at = keep.map_or(0, |keep| spans.iter().position(|span| span.first == keep).unwrap_or(usize::MAX));
             prop_assert!(at < spans.len());
-            let fits = |n: usize| max_bytes.is_none_or(|most| spans[n].bytes <= most);
+            let fits = |n: usize| max_bytes.is_none_or(|limit| spans[n].bytes <= limit);
             let aged = |n: usize| max_age.is_some_and(|age| n + 1 < spans.len() && spans[n + 1].time + age <= now);
             prop_assert_eq!(excess.is_some_and(|excess| excess.too_large), (0..at).any(|n| !aged(n)));
             for n in 0..at {

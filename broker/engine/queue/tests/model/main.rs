@@ -30,7 +30,7 @@ enum Step {
     Deliver,
     Get(u8),
     Settle(u8),
-    GiveBack(u8),
+    Return(u8),
     Commit(u8, bool),
     Release(u8),
     Claim(u8, u8),
@@ -39,9 +39,9 @@ enum Step {
     Due(u8, Option<u8>),
     Excess,
     /// The message rests for so long, or until it is told again.
-    Rest(u8, Option<u8>),
+    Delay(u8, Option<u8>),
     Wake,
-    Doom(u8),
+    Retire(u8),
     /// Reserves the next message for this site.
     Reserve(u32),
     /// The record of it is committed.
@@ -77,16 +77,16 @@ fn step() -> impl Strategy<Value = Step> {
         8 => Just(Step::Deliver),
         1 => (5u8..8).prop_map(Step::Get),
         3 => message().prop_map(Step::Settle),
-        2 => message().prop_map(Step::GiveBack),
+        2 => message().prop_map(Step::Return),
         4 => (message(), any::<bool>()).prop_map(|(o, s)| Step::Commit(o, s)),
         1 => message().prop_map(Step::Release),
         1 => (message(), who()).prop_map(|(o, k)| Step::Claim(o, k)),
         1 => Just(Step::Purge),
         2 => (0u8..8, prop::option::weighted(0.3, 0u8..5)).prop_map(|(t, f)| Step::Due(t, f)),
         1 => Just(Step::Excess),
-        2 => (message(), prop::option::weighted(0.8, 0u8..10)).prop_map(|(o, t)| Step::Rest(o, t)),
+        2 => (message(), prop::option::weighted(0.8, 0u8..10)).prop_map(|(o, t)| Step::Delay(o, t)),
         2 => Just(Step::Wake),
-        1 => message().prop_map(Step::Doom),
+        1 => message().prop_map(Step::Retire),
         4 => (0..SITES).prop_map(Step::Reserve),
         4 => message().prop_map(Step::Reserved),
         4 => (0..SITES).prop_map(Step::DeliverTo),
@@ -260,11 +260,11 @@ proptest! {
                         None => {}
                     }
                 }
-                Step::GiveBack(o) => {
+                Step::Return(o) => {
                     let o = u64::from(o);
                     let held = model.messages.get(&o).and_then(|m| if let Place::Held(k) = m.place { Some(k) } else { None });
                     if let Some(k) = held { model.place(o, Place::Returning(k)); }
-                    prop_assert_eq!(queue.give_back(o), held.is_some());
+                    prop_assert_eq!(queue.start_return(o), held.is_some());
                 }
                 Step::Commit(o, settle) => {
                     let o = u64::from(o);
@@ -320,18 +320,18 @@ proptest! {
                     let excess = queue.take_excess(model.rules.max_length, model.rules.max_bytes);
                     prop_assert_eq!(excess, model.take_excess());
                 }
-                Step::Rest(o, pause) => {
+                Step::Delay(o, pause) => {
                     let (o, until) = (u64::from(o), pause.map(|pause| model.now + u64::from(pause)));
-                    prop_assert_eq!(queue.rest(o, until), model.rest(o, until));
-                    prop_assert!(until.is_none() || !queue.is_resting(o) || queue.next_wake().is_some());
+                    prop_assert_eq!(queue.delay(o, until), model.delay(o, until));
+                    prop_assert!(until.is_none() || !queue.is_delayed(o) || queue.next_delay_end().is_some());
                 }
-                Step::Wake => prop_assert_eq!(queue.wake(model.now), model.wake()),
-                Step::Doom(o) => {
+                Step::Wake => prop_assert_eq!(queue.end_delays(model.now), model.end_delays()),
+                Step::Retire(o) => {
                     let o = u64::from(o);
                     let dies = model.messages.get(&o).is_some_and(|m| {
                         m.place.is_idle() || matches!(m.place, Place::Ready | Place::Held(_) | Place::Returning(_))
                     });
-                    prop_assert_eq!(queue.doom(o), dies);
+                    prop_assert_eq!(queue.retire(o), dies);
                     if dies { model.leave(o); }
                 }
                 Step::Reserve(site) => {
@@ -416,7 +416,7 @@ proptest! {
 /// §4.9: a message may come due while it is reserved for a site, and be claimed by a link after
 /// that.
 #[test]
-fn what_is_overdue_at_a_site_leaves_when_it_comes_back_though_it_was_claimed() {
+fn a_claimed_message_that_expired_at_a_site_is_retired_on_return() {
     let mut queue: Queue<u8> = Queue::new(WINDOW, [], 0, 0);
     queue.arrived(Arrival { offset: 0, priority: 0, due: Some(10), weight: 10, body: 1 });
     queue.inherit_reserved(0, 0);

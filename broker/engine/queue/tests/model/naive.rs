@@ -31,13 +31,13 @@ pub(super) enum Place {
     Waiting,
     Reclaiming,
     /// Nobody gets it for a while.
-    Resting,
+    Delayed,
 }
 
 impl Place {
     /// Whether the message rests, or is reserved for a site and no link has it.
     pub(super) fn is_idle(self) -> bool {
-        matches!(self, Self::Coming | Self::Waiting | Self::Reclaiming | Self::Resting)
+        matches!(self, Self::Coming | Self::Waiting | Self::Reclaiming | Self::Delayed)
     }
 
     pub(super) fn holder(self) -> Option<u8> {
@@ -237,7 +237,7 @@ impl Model {
         let site = self.consumers.iter().find(|c| c.key == key).and_then(|c| c.options.site);
         match m.site {
             Some(_) => m.place == Place::Waiting && (site.is_none() || site == m.site),
-            None => matches!(m.place, Place::Ready | Place::Resting) && site.is_none(),
+            None => matches!(m.place, Place::Ready | Place::Delayed) && site.is_none(),
         }
     }
 
@@ -256,8 +256,8 @@ impl Model {
             u64::from(prefetch.min((WINDOW.messages - c.unwritten.len()) as u32))
         };
         let links = self.consumers.iter().filter(|c| c.options.site == Some(site) && c.had_room);
-        let at_hand = |m: &&ModelMessage| m.site == Some(site) && matches!(m.place, Place::Coming | Place::Waiting);
-        links.map(room).sum::<u64>().saturating_sub(self.messages.values().filter(at_hand).count() as u64)
+        let is_pending = |m: &&ModelMessage| m.site == Some(site) && matches!(m.place, Place::Coming | Place::Waiting);
+        links.map(room).sum::<u64>().saturating_sub(self.messages.values().filter(is_pending).count() as u64)
     }
 
     /// The first message that waits for a site, and the link whose turn it is.
@@ -306,7 +306,7 @@ impl Model {
             }
             m.due = None;
             match m.place {
-                Place::Ready | Place::Resting => {
+                Place::Ready | Place::Delayed => {
                     m.place = Place::Leaving;
                     taken.push(offset);
                 }
@@ -317,20 +317,20 @@ impl Model {
         taken
     }
 
-    pub(super) fn rest(&mut self, offset: u64, until: Option<u64>) -> bool {
-        let rests = self.messages.get_mut(&offset).filter(|m| matches!(m.place, Place::Ready | Place::Resting));
-        let Some(message) = rests else { return false };
-        message.place = Place::Resting;
+    pub(super) fn delay(&mut self, offset: u64, until: Option<u64>) -> bool {
+        let found = self.messages.get_mut(&offset).filter(|m| matches!(m.place, Place::Ready | Place::Delayed));
+        let Some(message) = found else { return false };
+        message.place = Place::Delayed;
         self.wakes.extend(until.map(|until| (until, offset)));
         true
     }
 
-    pub(super) fn wake(&mut self) -> Vec<u64> {
+    pub(super) fn end_delays(&mut self) -> Vec<u64> {
         let later = self.wakes.split_off(&(self.now + 1, 0));
         let over = std::mem::replace(&mut self.wakes, later);
         let mut awake = Vec::new();
         for (_, offset) in over {
-            if self.messages.get(&offset).is_some_and(|m| m.place == Place::Resting) {
+            if self.messages.get(&offset).is_some_and(|m| m.place == Place::Delayed) {
                 self.place(offset, Place::Ready);
                 awake.push(offset);
             }

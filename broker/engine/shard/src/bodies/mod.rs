@@ -16,7 +16,7 @@ use warren_ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::types::Index;
 
-use crate::seek::{Seek, Wanted};
+use crate::seek::{ReadTarget, Seek};
 use crate::settings::Settings;
 use cache::{Cache, Slot};
 
@@ -38,13 +38,13 @@ pub(crate) struct Budget {
 
 /// The receivers of bodies. Each has an order of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taker {
+pub(crate) enum Destination {
     Consumers,
     Sites,
     Mover,
 }
 
-impl Taker {
+impl Destination {
     const ALL: [Self; 3] = [Self::Consumers, Self::Sites, Self::Mover];
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Bodies {
     /// Whether the last prediction was far from log order.
     is_scattered: bool,
     /// For each taker, the message that it waits for, and whether it has asked for any since the last plan.
-    takers: [(Option<u64>, bool); 3],
+    destinations: [(Option<u64>, bool); 3],
     /// The first offset of the last entry that was cached behind a backlog, and the bytes of such entries since a taker
     /// has asked for one of the newest messages.
     unclaimed: (u64, usize),
@@ -74,9 +74,9 @@ pub(crate) struct Bodies {
 impl Bodies {
     /// Removes and returns this message. If it is not in the cache, it is read next.
     #[inline]
-    pub(crate) fn take(&mut self, offset: u64, taker: Taker, budget: &mut Budget) -> Option<Message> {
+    pub(crate) fn take(&mut self, offset: u64, destination: Destination, budget: &mut Budget) -> Option<Message> {
         let message = self.cache.get(offset);
-        self.takers[taker as usize] = (message.is_none().then_some(offset), true);
+        self.destinations[destination as usize] = (message.is_none().then_some(offset), true);
         if offset >= self.unclaimed.0 {
             self.unclaimed.1 = 0;
         }
@@ -147,11 +147,11 @@ impl Bodies {
     /// taker needs next, in its order.
     pub(crate) fn wanted(
         &mut self,
-        predict: impl Fn(Taker, usize) -> Vec<u64>,
+        predict: impl Fn(Destination, usize) -> Vec<u64>,
         log_bytes: u64,
         budget: &mut Budget,
         settings: &Settings,
-    ) -> Option<(Wanted, usize)> {
+    ) -> Option<(ReadTarget, usize)> {
         if self.seek.is_reading() {
             return None;
         }
@@ -163,9 +163,9 @@ impl Bodies {
         }
         let (first, last) = (*self.plan.front()?, *self.plan.back()?);
         let wanted = match self.last_read {
-            Some((_, index, end)) if first >= end => Wanted::Index(index.next(), first),
-            Some((start, index, _)) if first >= start => Wanted::Index(index, first),
-            _ => Wanted::Offset(first),
+            Some((_, index, end)) if first >= end => ReadTarget::Index(index.next(), first),
+            Some((start, index, _)) if first >= start => ReadTarget::Index(index, first),
+            _ => ReadTarget::Offset(first),
         };
         let is_contiguous = self.plan.len() > 1 && last - first < self.plan.len() as u64;
         let is_dense = is_contiguous || self.plan.len() as u64 > MARK_SHARE;
@@ -174,12 +174,12 @@ impl Bodies {
     }
 
     fn missing(&self) -> impl Iterator<Item = u64> + use<> {
-        self.takers.into_iter().filter_map(|(missing, _)| missing)
+        self.destinations.into_iter().filter_map(|(missing, _)| missing)
     }
 
     fn make_plan(
         &mut self,
-        predict: impl Fn(Taker, usize) -> Vec<u64>,
+        predict: impl Fn(Destination, usize) -> Vec<u64>,
         is_urgent: bool,
         log_bytes: u64,
         budget: &mut Budget,
@@ -187,9 +187,13 @@ impl Bodies {
     ) {
         let limit = self.limit(log_bytes, budget, settings);
         let capacity = limit.checked_div(self.mean).unwrap_or(MIN_PLAN).clamp(1, 2 * MAX_PLAN);
-        let takers: Vec<Taker> = Taker::ALL.into_iter().filter(|taker| self.takers[*taker as usize].1).collect();
+        let destinations: Vec<Destination> =
+            Destination::ALL.into_iter().filter(|destination| self.destinations[*destination as usize].1).collect();
         let predict = |count: usize| -> Vec<u64> {
-            takers.iter().flat_map(|taker| predict(*taker, count.div_ceil(takers.len()))).collect()
+            destinations
+                .iter()
+                .flat_map(|destination| predict(*destination, count.div_ceil(destinations.len())))
+                .collect()
         };
         // Messages for which the prediction was wrong would otherwise fill the cache.
         if self.cache.bytes() > if is_urgent { limit } else { limit / 4 * 3 } {
@@ -209,7 +213,7 @@ impl Bodies {
         next.dedup();
         *(if is_urgent { &mut self.added.0 } else { &mut self.added.1 }) = next.len();
         (self.plan, self.taken) = (next.into(), 0);
-        self.takers = self.takers.map(|(missing, _)| (missing, missing.is_some()));
+        self.destinations = self.destinations.map(|(missing, _)| (missing, missing.is_some()));
     }
 
     /// Handles the answer to a read. `live` are the messages in the queue.
@@ -242,7 +246,7 @@ impl Bodies {
             (self.plan, self.last_read) = (VecDeque::new(), None);
         }
         // A taker that still lacks its message asks again.
-        for (missing, _) in &mut self.takers {
+        for (missing, _) in &mut self.destinations {
             missing.take_if(|offset| self.plan.front().is_none_or(|first| *offset < *first));
         }
     }
@@ -272,7 +276,7 @@ impl Bodies {
     }
 
     /// Frees the memory of a burst that is over.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.cache.shrink();
         self.plan.shrink_to_fit();
     }

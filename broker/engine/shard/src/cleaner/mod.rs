@@ -126,15 +126,15 @@ impl Cleaner {
         let mut parts = replica.parts(self.clean.end.max(first));
         let exempt =
             parts.find(|(offset, _, time)| *offset >= stable || *time > newest).map_or(0, |(_, bytes, _)| bytes);
-        let rest = size(self.clean.end.max(first));
-        let (clean, dirty) = (size(first).saturating_sub(rest), rest.saturating_sub(exempt));
+        let unclean = size(self.clean.end.max(first));
+        let (clean, dirty) = (size(first).saturating_sub(unclean), unclean.saturating_sub(exempt));
         // Both conditions bound the work to a multiple of what is published, or to a low rate.
         let delay = settings.cleaner_delay + clean.saturating_mul(MICROS_PER_BYTE).min(MAX_DELAY);
         let since = *self.idle_since.get_or_insert(clock.now);
         let is_urgent = self.is_behind || dirty >= clean.max(settings.cleaner_bytes);
-        let rested = since.plus_micros(if is_urgent { 0 } else { delay });
+        let earliest = since.plus_micros(if is_urgent { 0 } else { delay });
         let expiry = self.tombstones.map(|(_, at)| at.plus_micros(rules.tombstone_retention.saturating_mul(1_000)));
-        let Some(due) = is_dirty.then_some(rested).or(expiry.map(|expiry| expiry.max(rested))) else {
+        let Some(due) = is_dirty.then_some(earliest).or(expiry.map(|expiry| expiry.max(earliest))) else {
             self.due = None;
             return;
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue_messages::ConsumerKey;
 
 /// A channel's list of messages is not cleaned up while it is shorter than this.
-const FEW: usize = 64;
+const MIN_CLEANUP: usize = 64;
 
 /// A channel, by its connection and number.
 pub(super) type ChannelKey = (u64, u16);
@@ -21,9 +21,9 @@ pub(super) struct Channels(FxHashMap<ChannelKey, Channel>);
 pub(super) struct Channel {
     pub(super) consumers: BTreeSet<u64>,
     pub(super) gets: BTreeSet<u64>,
-    pub(super) questions: BTreeSet<u64>,
+    pub(super) queries: BTreeSet<u64>,
     /// Offsets of the messages that it got and may still have.
-    given: Vec<u64>,
+    delivered: Vec<u64>,
     /// At this length the list is cleaned up.
     full: usize,
 }
@@ -50,32 +50,32 @@ impl Channels {
 
     /// A message is on its way to a channel. `holds` says whether the channel still has a given
     /// message.
-    pub(super) fn give(&mut self, key: ConsumerKey, offset: u64, holds: impl Fn(u64) -> bool) {
+    pub(super) fn record_delivery(&mut self, key: ConsumerKey, offset: u64, holds: impl Fn(u64) -> bool) {
         let channel = self.of((key.connection, key.channel));
-        if channel.given.len() >= channel.full.max(FEW) {
-            channel.given.retain(|offset| holds(*offset));
-            channel.full = channel.given.len() * 2;
+        if channel.delivered.len() >= channel.full.max(MIN_CLEANUP) {
+            channel.delivered.retain(|offset| holds(*offset));
+            channel.full = channel.delivered.len() * 2;
         }
-        channel.given.push(offset);
+        channel.delivered.push(offset);
     }
 
     /// The messages that a channel may still have, by ascending offset.
-    pub(super) fn given(&self, channel: ChannelKey) -> Vec<u64> {
-        self.0.get(&channel).map(Channel::given).unwrap_or_default()
+    pub(super) fn delivered(&self, channel: ChannelKey) -> Vec<u64> {
+        self.0.get(&channel).map(Channel::delivered).unwrap_or_default()
     }
 }
 
 impl Channel {
     fn is_idle(&self) -> bool {
-        self.consumers.is_empty() && self.gets.is_empty() && self.questions.is_empty() && self.given.is_empty()
+        self.consumers.is_empty() && self.gets.is_empty() && self.queries.is_empty() && self.delivered.is_empty()
     }
 
-    pub(super) fn given(&self) -> Vec<u64> {
-        let mut given = self.given.clone();
-        given.sort_unstable();
+    pub(super) fn delivered(&self) -> Vec<u64> {
+        let mut delivered = self.delivered.clone();
+        delivered.sort_unstable();
         // A message may have been delivered to it twice.
-        given.dedup();
-        given
+        delivered.dedup();
+        delivered
     }
 }
 
@@ -86,26 +86,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_only_asked_leaves_nothing_behind() {
+    fn a_channel_with_only_queries_leaves_no_state() {
         let mut channels = Channels::default();
         for connection in 0..1_000 {
-            channels.of((connection, 1)).questions.insert(connection);
-            channels.end((connection, 1), |channel| _ = channel.questions.remove(&connection));
+            channels.of((connection, 1)).queries.insert(connection);
+            channels.end((connection, 1), |channel| _ = channel.queries.remove(&connection));
         }
         assert!(channels.0.is_empty());
     }
 
     #[test]
-    fn what_a_channel_had_is_forgotten_as_it_takes_more() {
+    fn settled_deliveries_are_pruned_as_new_ones_arrive() {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
         let key = ConsumerKey { process, connection: 1, channel: 2, number: 3 };
         let mut channels = Channels::default();
         for offset in 0..100_000 {
-            channels.give(key, offset, |held| held + 10 > offset);
+            channels.record_delivery(key, offset, |held| held + 10 > offset);
         }
-        let given = channels.given((1, 2));
-        assert!(given.len() <= FEW, "{}", given.len());
-        assert_eq!(given[given.len() - 10..], (99_990..100_000).collect::<Vec<_>>());
-        assert!(channels.given((1, 3)).is_empty());
+        let delivered = channels.delivered((1, 2));
+        assert!(delivered.len() <= MIN_CLEANUP, "{}", delivered.len());
+        assert_eq!(delivered[delivered.len() - 10..], (99_990..100_000).collect::<Vec<_>>());
+        assert!(channels.delivered((1, 3)).is_empty());
     }
 }

@@ -30,7 +30,7 @@ impl QueueClient {
         let flow = *consumer.spec.flow.insert(Flow { number, credit, drain });
         consumer.is_drained = false;
         let received = consumer.received;
-        self.say(ToLeader::Flow { consumer: key, received, flow });
+        self.send(ToLeader::Flow { consumer: key, received, flow });
     }
 
     /// Restores the credit for a delivery that was withdrawn before it reached the channel.

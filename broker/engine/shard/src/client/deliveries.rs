@@ -43,11 +43,11 @@ impl QueueClient {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         let Some(reading) = &mut consumer.spec.reading else { return };
         reading.unacked = reading.unacked.saturating_sub(messages);
-        self.say(ToLeader::Acknowledged { consumer: key, messages });
+        self.send(ToLeader::Acknowledged { consumer: key, messages });
     }
 
     pub(super) fn settle(&mut self, mut offsets: Vec<Offset>, reason: SettleReason) {
-        offsets.retain(|offset| self.held.leaves(offset.0, HeldState::Settling(reason)).is_some());
+        offsets.retain(|offset| self.held.start_leaving(offset.0, HeldState::Settling(reason)).is_some());
         if offsets.is_empty() || !self.attached {
             return;
         }
@@ -64,7 +64,7 @@ impl QueueClient {
     /// Messages are returned, by their client or without its word.
     pub(super) fn returned(&mut self, offsets: Vec<Offset>, by_client: bool) {
         let offsets = self.without_outdated(offsets);
-        self.give_back(offsets, by_client);
+        self.requeue(offsets, by_client);
     }
 
     /// Forgets messages, so that the leader makes them ready without counting their delivery.
@@ -76,7 +76,7 @@ impl QueueClient {
                 self.held.remove(offset.0);
             }
         }
-        self.say(ToLeader::Release { offsets: released });
+        self.send(ToLeader::Release { offsets: released });
     }
 
     /// If several clients here believe that they have the same message, only the last of them really returns it, as it
@@ -95,15 +95,15 @@ impl QueueClient {
         offsets
     }
 
-    pub(super) fn give_back(&mut self, offsets: Vec<Offset>, unused: bool) {
+    pub(super) fn requeue(&mut self, offsets: Vec<Offset>, unused: bool) {
         let mut returns = Vec::with_capacity(offsets.len());
         for offset in offsets {
-            if let Some(held) = self.held.leaves(offset.0, HeldState::Returning { unused }) {
+            if let Some(held) = self.held.start_leaving(offset.0, HeldState::Returning { unused }) {
                 returns.push((offset, held.count + 1));
             }
         }
         if !returns.is_empty() {
-            self.say(ToLeader::Return { offsets: returns, unused });
+            self.send(ToLeader::Return { offsets: returns, unused });
         }
     }
 
@@ -115,20 +115,20 @@ impl QueueClient {
     }
 
     /// Notes that a channel gets this message, for a consumer with this prefetch or for a get.
-    pub(super) fn give(&mut self, delivery: &Delivery, prefetch: Option<usize>) {
-        self.slack.delivered(self.held.len(), prefetch, delivery.message.weight());
+    pub(super) fn record_delivery(&mut self, delivery: &Delivery, prefetch: Option<usize>) {
+        self.ack_delay.delivered(self.held.len(), prefetch, delivery.message.weight());
         self.hold(delivery);
         let (key, held) = (delivery.consumer, &self.held);
         let mine = |other: ConsumerKey| (other.connection, other.channel) == (key.connection, key.channel);
         let holds = |offset| held.get(offset).is_some_and(|held| mine(held.key));
-        self.channels.give(key, delivery.offset.0, holds);
+        self.channels.record_delivery(key, delivery.offset.0, holds);
     }
 
     /// Sends a delivery back whose consumer or get is gone.
-    pub(super) fn bounce(&mut self, delivery: Delivery) {
-        self.bounced += 1;
+    pub(super) fn return_undeliverable(&mut self, delivery: Delivery) {
+        self.undeliverable += 1;
         self.hold(&delivery);
-        self.give_back(vec![delivery.offset], false);
+        self.requeue(vec![delivery.offset], false);
     }
 
     pub(super) fn deliver(
@@ -139,7 +139,7 @@ impl QueueClient {
     ) {
         let key = delivery.consumer;
         let Some(consumer) = self.consumers.get_mut(&key.number).filter(|c| !c.cancelled) else {
-            return self.bounce(delivery);
+            return self.return_undeliverable(delivery);
         };
         consumer.unwritten += 1;
         consumer.spend(1);
@@ -151,7 +151,7 @@ impl QueueClient {
         let prefetch = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
         // Consumers with credit use AMQP 1.0, whose messages always carry the count.
         let counted = counted || consumer.spec.flow.is_some();
-        self.give(&delivery, Some(prefetch as usize));
+        self.record_delivery(&delivery, Some(prefetch as usize));
         let Delivery { offset, redelivered, reservation, count, message, .. } = delivery;
         let count = counted.then_some(count);
         let consumer = key.number;

@@ -56,11 +56,11 @@ impl HeldMessages {
     /// A client gets a message. Returns its former holder, if one is known here.
     pub(super) fn hold(&mut self, offset: u64, key: ConsumerKey, count: u32) -> Option<HeldMessage> {
         let before = self.by_offset.insert(offset, HeldMessage { key, count, state: HeldState::Held });
-        self.count_out(before)
+        self.uncount(before)
     }
 
     /// The client settles or returns a message. `None` if it does not hold it.
-    pub(super) fn leaves(&mut self, offset: u64, state: HeldState) -> Option<&HeldMessage> {
+    pub(super) fn start_leaving(&mut self, offset: u64, state: HeldState) -> Option<&HeldMessage> {
         let held = self.by_offset.get_mut(offset).filter(|held| held.state == HeldState::Held)?;
         held.state = state;
         self.leaving += 1;
@@ -70,10 +70,10 @@ impl HeldMessages {
     /// No client here has this message any more.
     pub(super) fn remove(&mut self, offset: u64) {
         let before = self.by_offset.remove(offset);
-        self.count_out(before);
+        self.uncount(before);
     }
 
-    fn count_out(&mut self, before: Option<HeldMessage>) -> Option<HeldMessage> {
+    fn uncount(&mut self, before: Option<HeldMessage>) -> Option<HeldMessage> {
         self.leaving -= usize::from(before.is_some_and(|held| held.state != HeldState::Held));
         before
     }

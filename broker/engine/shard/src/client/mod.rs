@@ -3,6 +3,7 @@
 //! delivery until its acknowledgement or return is committed, and each request until its answer. So
 //! it can repeat all of that to the next leader, or over the next link.
 
+mod ack_delay;
 mod channels;
 mod credit;
 mod deliveries;
@@ -10,10 +11,9 @@ mod held;
 mod inspection;
 mod offset_map;
 mod publishers;
-mod questions;
+mod queries;
 mod requests;
 mod shares;
-mod slack;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,12 +25,12 @@ use warren_replication::types::{Moment, NodeId, Offset, QueueId};
 
 use crate::settings::Settings;
 use crate::step::ToChannel;
+use ack_delay::AckDelay;
 use channels::Channels;
 use held::{HeldMessages, HeldState};
 use publishers::Publishers;
-use questions::Question;
+use queries::Query;
 pub(crate) use requests::ClientRequest;
-use slack::Slack;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Consumer {
@@ -66,7 +66,7 @@ pub(crate) struct QueueClient {
     consumers: FxHashMap<u64, Consumer>,
     next_order: u64,
     /// Consumers that the leader has not confirmed yet.
-    asking: FxHashSet<u64>,
+    attaching: FxHashSet<u64>,
     /// Consumers whose channel waits for [`ToChannel::Demand`], and until when.
     report_deadlines: BTreeMap<u64, Moment>,
     /// What each channel has under way with this queue.
@@ -79,23 +79,23 @@ pub(crate) struct QueueClient {
     /// which delivery it is about.
     outdated: FxHashMap<u64, Vec<ConsumerKey>>,
     gets: BTreeMap<u64, ConsumerKey>,
-    questions: BTreeMap<u64, Question>,
-    last_question: u64,
+    queries: BTreeMap<u64, Query>,
+    last_query: u64,
     /// How many deliveries have gone back because their consumer was gone.
-    bounced: u64,
+    undeliverable: u64,
     /// Answers of this turn, in case the lease turns out to be lost.
-    just_answered: Vec<(u64, Question)>,
+    just_answered: Vec<(u64, Query)>,
     just_empty: Vec<ConsumerKey>,
     /// Messages for the leader, in order.
     out: Vec<ToLeader>,
-    slack: Slack,
+    ack_delay: AckDelay,
     /// A connected leader has our claim.
     attached: bool,
     /// When the leader last answered, or publishes were last repeated.
-    heard: Moment,
+    last_activity: Moment,
     /// Since when an answer has been missing, as of the last tick.
     waiting_since: Option<Moment>,
-    patience: u64,
+    resend_timeout: u64,
 }
 
 impl QueueClient {
@@ -106,8 +106,8 @@ impl QueueClient {
             && self.held.is_empty()
             && self.outdated.is_empty()
             && self.gets.is_empty()
-            && self.questions.is_empty()
-            && (self.publishers.none_ended() || self.attached)
+            && self.queries.is_empty()
+            && (self.publishers.has_no_ended() || self.attached)
             && self.out.is_empty()
             && !self.has_just_answered()
     }
@@ -120,9 +120,9 @@ impl QueueClient {
     /// Whether it waits for an answer or for time to pass.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.gets.is_empty()
-            || !self.questions.is_empty()
+            || !self.queries.is_empty()
             || self.publishers.is_waiting()
-            || !self.asking.is_empty()
+            || !self.attaching.is_empty()
             || !self.report_deadlines.is_empty()
             || self.held.is_any_leaving()
             || !self.out.is_empty()
@@ -134,7 +134,7 @@ impl QueueClient {
         self.just_empty.clear();
     }
 
-    fn say(&mut self, message: ToLeader) {
+    fn send(&mut self, message: ToLeader) {
         if self.attached {
             self.out.push(message);
         }
@@ -164,9 +164,9 @@ impl QueueClient {
             }
             consumer.cancelled = true;
             if !consumer.spec.no_ack {
-                for offset in self.channels.given((key.connection, key.channel)) {
+                for offset in self.channels.delivered((key.connection, key.channel)) {
                     if self.held.get(offset).is_some_and(|held| held.key == key) {
-                        self.held.leaves(offset, HeldState::Returning { unused: false });
+                        self.held.start_leaving(offset, HeldState::Returning { unused: false });
                     }
                 }
             }
@@ -184,14 +184,14 @@ impl QueueClient {
     /// A connected leader has the claim.
     pub(crate) fn attached(&mut self, now: Moment, settings: &Settings) {
         self.attached = true;
-        self.heard = now;
+        self.last_activity = now;
         self.waiting_since = None;
-        self.patience = settings.resend_after;
+        self.resend_timeout = settings.resend_after;
     }
 
     /// Takes the messages for the leader. If that is on another node, some may wait.
     pub(crate) fn take_out(&mut self, is_remote: bool, settings: &Settings) -> Vec<ToLeader> {
-        let waits = self.slack.defers(&self.out, self.held.len(), settings.window) && is_remote;
+        let waits = self.ack_delay.defers(&self.out, self.held.len(), settings.window) && is_remote;
         if waits { Vec::new() } else { std::mem::take(&mut self.out) }
     }
 
@@ -203,7 +203,7 @@ impl QueueClient {
     fn send_everything(&mut self, node: NodeId, settings: &Settings) {
         let mut consumers: Vec<&Consumer> = self.consumers.values().filter(|c| !c.cancelled).collect();
         consumers.sort_unstable_by_key(|c| c.order);
-        let (attached, asked): (Vec<_>, Vec<_>) = consumers.into_iter().partition(|c| c.attached);
+        let (attached, attaching): (Vec<_>, Vec<_>) = consumers.into_iter().partition(|c| c.attached);
         let mut held: Vec<_> = self.held.iter().collect();
         held.sort_unstable_by_key(|(offset, _)| *offset);
         self.out.push(ToLeader::Claim {
@@ -229,17 +229,17 @@ impl QueueClient {
                 self.out.push(ToLeader::Return { offsets, unused });
             }
         }
-        for consumer in asked {
+        for consumer in attaching {
             self.out.push(ToLeader::Consume { spec: consumer.spec.clone() });
         }
         for key in self.gets.values() {
             self.out.push(ToLeader::Get { key: *key });
         }
-        for (&request, question) in &self.questions {
-            self.out.push(question.asked.message(request));
+        for (&request, query) in &self.queries {
+            self.out.push(query.kind.message(request));
         }
         self.publishers.resend_all(settings, &mut self.out);
-        self.publishers.say_ended(&mut self.out);
+        self.publishers.resend_ended(&mut self.out);
     }
 
     /// Handles a message of the leader that has our claim. `counted` says that clients want to see
@@ -252,8 +252,8 @@ impl QueueClient {
         settings: &Settings,
         replies: &mut Replies,
     ) {
-        self.heard = now;
-        self.patience = settings.resend_after;
+        self.last_activity = now;
+        self.resend_timeout = settings.resend_after;
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
             ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, settings.codec),
@@ -289,7 +289,7 @@ impl QueueClient {
                 };
                 let attached = outcome == ConsumeOutcome::Attached;
                 consumer.attached = attached;
-                self.asking.remove(&key.number);
+                self.attaching.remove(&key.number);
                 let event = ToChannel::Consuming { consumer: key.number, attached };
                 if !attached {
                     self.remove_consumer(key);
@@ -328,10 +328,10 @@ impl QueueClient {
             ToEntry::Got { delivery, ready } => {
                 let key = delivery.consumer;
                 if !self.got(key) {
-                    self.bounce(delivery);
+                    self.return_undeliverable(delivery);
                     return;
                 }
-                self.give(&delivery, None);
+                self.record_delivery(&delivery, None);
                 let count = counted.then_some(delivery.count);
                 let found = Some((delivery.offset, delivery.redelivered, delivery.message, ready));
                 replies.push((key.connection, key.channel, ToChannel::Got { get: key.number, queue, count, found }));
@@ -351,18 +351,18 @@ impl QueueClient {
     /// Time has passed. Publishes that waited too long are refused (§4.5), and everything is
     /// repeated to a leader that does not answer.
     pub(crate) fn tick(&mut self, now: Moment, settings: &Settings) {
-        self.slack.tick();
+        self.ack_delay.tick();
         self.publishers.tick(now, settings);
         if !self.is_waiting() {
             self.waiting_since = None;
             return;
         }
-        let since = *self.waiting_since.get_or_insert(now).max(&mut self.heard);
-        if self.attached && now.micros_since(since) >= self.patience {
+        let since = *self.waiting_since.get_or_insert(now).max(&mut self.last_activity);
+        if self.attached && now.micros_since(since) >= self.resend_timeout {
             // Only publishes are ever dropped on their way, and only they may be sent twice over
             // one link: a second claim would take back what is under way to this node.
-            self.heard = now;
-            self.patience = self.patience.saturating_mul(2).min(settings.resend_after * 16);
+            self.last_activity = now;
+            self.resend_timeout = self.resend_timeout.saturating_mul(2).min(settings.resend_after * 16);
             self.publishers.resend_all(settings, &mut self.out);
         }
     }
@@ -387,7 +387,7 @@ impl QueueClient {
             let messages = std::mem::take(&mut consumer.written);
             let consumer = consumer.spec.key;
             if messages > 0 {
-                self.say(ToLeader::Written { consumer, messages });
+                self.send(ToLeader::Written { consumer, messages });
             }
         }
     }
@@ -399,7 +399,7 @@ impl QueueClient {
 
     /// Takes back a reply that must not be sent, as the lease is lost: its message is returned, or
     /// its question is asked again. False if the reply needs no lease or is not this queue's.
-    pub(crate) fn unsay(&mut self, reply: &ToChannel, is_remote: bool) -> bool {
+    pub(crate) fn withdraw_reply(&mut self, reply: &ToChannel, is_remote: bool) -> bool {
         match reply {
             ToChannel::Deliver { consumer, offset, .. } => {
                 self.refund(*consumer);
@@ -411,7 +411,7 @@ impl QueueClient {
                 // A release keeps the message's place and count. But a remote leader may have sent later messages
                 // already, and a message that they overtake must be marked as redelivered.
                 if is_remote {
-                    self.give_back(vec![*offset], false);
+                    self.requeue(vec![*offset], false);
                 } else {
                     self.release(vec![*offset]);
                 }
@@ -422,20 +422,20 @@ impl QueueClient {
                 self.release(vec![*offset]);
                 if let Some(key) = key {
                     self.wait_for(key);
-                    self.say(ToLeader::Get { key });
+                    self.send(ToLeader::Get { key });
                 }
                 true
             }
             ToChannel::Got { get, found: None, .. } => {
                 let Some(key) = self.just_empty.iter().find(|key| key.number == *get).copied() else { return false };
                 self.wait_for(key);
-                self.say(ToLeader::Get { key });
+                self.send(ToLeader::Get { key });
                 true
             }
             ToChannel::Purged { request, .. } | ToChannel::Counted { request, .. } => {
-                let found = self.just_answered.iter().find(|(_, question)| question.request == *request);
-                let Some((number, question)) = found.cloned() else { return false };
-                self.send_question(number, question);
+                let found = self.just_answered.iter().find(|(_, query)| query.request == *request);
+                let Some((number, query)) = found.cloned() else { return false };
+                self.send_query(number, query);
                 true
             }
             _ => false,
@@ -461,8 +461,8 @@ impl QueueClient {
         for key in self.gets.values() {
             replies.push((key.connection, key.channel, ToChannel::Gone { request: key.number }));
         }
-        for question in self.questions.values() {
-            replies.push((question.connection, question.channel, ToChannel::Gone { request: question.request }));
+        for query in self.queries.values() {
+            replies.push((query.connection, query.channel, ToChannel::Gone { request: query.request }));
         }
     }
 }

@@ -43,7 +43,7 @@ struct Answers {
 
 /// One session's publishes to this queue.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Publisher {
+struct PublishingSession {
     /// By ascending sequence number.
     pending: VecDeque<Publish>,
     /// The last sequence number sent to this queue.
@@ -56,7 +56,7 @@ struct Publisher {
     again: Option<(u64, Moment)>,
 }
 
-impl Publisher {
+impl PublishingSession {
     /// Sends the pending publishes from this sequence number on again.
     fn resend(&self, session: Session, from: u64, settings: &Settings, out: &mut Vec<ToLeader>) {
         let Some(floor) = self.pending.front().map(|p| p.sequence) else { return };
@@ -87,7 +87,7 @@ impl Publisher {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Publishers {
-    sessions: FxHashMap<Session, Publisher>,
+    sessions: FxHashMap<Session, PublishingSession>,
     /// The number of unanswered publishes of all sessions.
     pending: usize,
     /// Sessions with answers in this turn.
@@ -110,7 +110,7 @@ impl Publishers {
     }
 
     /// Whether a new leader would not have to be told of ended sessions.
-    pub(super) fn none_ended(&self) -> bool {
+    pub(super) fn has_no_ended(&self) -> bool {
         self.ended.is_empty()
     }
 
@@ -179,8 +179,8 @@ impl Publishers {
     ) {
         let Some(publisher) = self.sessions.get_mut(&session) else { return };
         // The leader asks this for every message behind the gap, so it is done only once.
-        let lately = |at| now.micros_since(at) < settings.replica.resend;
-        if publisher.again.is_some_and(|(same, at)| same == from && lately(at)) {
+        let is_recent = |at| now.micros_since(at) < settings.replica.resend;
+        if publisher.again.is_some_and(|(same, at)| same == from && is_recent(at)) {
             return;
         }
         publisher.again = Some((from, now));
@@ -188,7 +188,7 @@ impl Publishers {
     }
 
     /// Tells the leader again which sessions have ended.
-    pub(super) fn say_ended(&self, out: &mut Vec<ToLeader>) {
+    pub(super) fn resend_ended(&self, out: &mut Vec<ToLeader>) {
         out.extend(self.ended.iter().map(|session| ToLeader::EndSession { session: *session }));
     }
 
@@ -214,7 +214,7 @@ impl Publishers {
 
     /// Ends the pending publishes in this range. Each is passed on once, even if the answer is repeated.
     fn answer(&mut self, session: Session, (first, last): (u64, u64), mut add: impl FnMut(&mut Answers, &Publish)) {
-        let Some(Publisher { pending, answers, .. }) = self.sessions.get_mut(&session) else { return };
+        let Some(PublishingSession { pending, answers, .. }) = self.sessions.get_mut(&session) else { return };
         let start = match pending.front() {
             Some(front) if front.sequence >= first => 0,
             _ => pending.partition_point(|p| p.sequence < first),
@@ -265,7 +265,7 @@ impl Publishers {
 
     /// Ends the turn: passes on its answers as ranges, and ends closed sessions without pending
     /// publishes.
-    pub(super) fn flush(&mut self, queue: QueueId, replies: &mut Replies, mut say: impl FnMut(ToLeader)) {
+    pub(super) fn flush(&mut self, queue: QueueId, replies: &mut Replies, mut send: impl FnMut(ToLeader)) {
         let mut answered = std::mem::take(&mut self.answered);
         for session in answered.drain(..) {
             let Some(publisher) = self.sessions.get_mut(&session) else { continue };
@@ -283,7 +283,7 @@ impl Publishers {
             if over {
                 self.sessions.remove(&session);
                 self.ended.push_back(session);
-                say(ToLeader::EndSession { session });
+                send(ToLeader::EndSession { session });
             }
         }
         self.answered = answered;

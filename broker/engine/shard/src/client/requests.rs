@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use warren_queue_messages::{ConsumerKey, ToLeader};
 use warren_replication::types::{Moment, Offset, Session};
 
-use super::questions::Asked;
+use super::queries::QueryKind;
 use super::{Consumer, QueueClient};
 use crate::step::Local;
 
@@ -33,7 +33,7 @@ impl QueueClient {
         match local {
             Local::Publish { session, messages } => {
                 if let Some(message) = self.publishers.publish(now, session, messages) {
-                    self.say(message);
+                    self.send(message);
                 }
             }
             Local::ChannelClosed { session } => self.channel_closed(session),
@@ -54,43 +54,43 @@ impl QueueClient {
                 self.next_order += 1;
                 let ConsumerKey { connection, channel, number, .. } = spec.key;
                 self.consumers.insert(number, consumer);
-                self.asking.insert(number);
+                self.attaching.insert(number);
                 self.expect_report(now, number, spec.share);
                 self.channels.of((connection, channel)).consumers.insert(number);
-                self.say(ToLeader::Consume { spec });
+                self.send(ToLeader::Consume { spec });
             }
             Local::Cancel(key) => self.cancel(key),
             Local::Written(key, messages) => self.written(key, messages),
             Local::Acknowledged(key, messages) => self.acknowledged(key, messages),
             Local::Flow { consumer, credit, unused, drain } => self.on_flow(consumer, credit, unused, drain),
             Local::Named { connection, channel, request, named } => {
-                self.ask(now, (connection, channel, request), Asked::Named(named));
+                self.ask(now, (connection, channel, request), QueryKind::Named(named));
             }
             Local::Fetch { connection, channel, request, fetch } => {
-                self.ask(now, (connection, channel, request), Asked::Fetch(fetch));
+                self.ask(now, (connection, channel, request), QueryKind::Fetch(fetch));
             }
             Local::Withdraw { connection, channel, request } => self.withdraw((connection, channel), request),
             Local::Share(key, share) => self.set_share(now, key, share),
             Local::Settle(offsets, reason) => self.settle(offsets, reason),
             Local::Return(offsets) => self.returned(offsets, true),
             Local::GiveBack(offsets) => self.returned(offsets, false),
-            Local::Annotate(offset, annotations) => self.say(ToLeader::Annotate { offset, annotations }),
+            Local::Annotate(offset, annotations) => self.send(ToLeader::Annotate { offset, annotations }),
             Local::Release(offsets) => self.release(offsets),
             Local::Get(key) => {
                 self.wait_for(key);
-                self.say(ToLeader::Get { key });
+                self.send(ToLeader::Get { key });
             }
             Local::Purge { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Purge);
+                self.ask(now, (connection, channel, request), QueryKind::Purge);
             }
             Local::Count { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Count);
+                self.ask(now, (connection, channel, request), QueryKind::Count);
             }
             Local::Barrier { connection, channel, request } => {
-                self.ask(now, (connection, channel, request), Asked::Barrier)
+                self.ask(now, (connection, channel, request), QueryKind::Barrier)
             }
             Local::Close { connection, channel, request, if_unused, if_empty } => {
-                self.ask(now, (connection, channel, request), Asked::Close { if_unused, if_empty });
+                self.ask(now, (connection, channel, request), QueryKind::Close { if_unused, if_empty });
             }
         }
     }
@@ -117,18 +117,18 @@ impl QueueClient {
     fn cancel(&mut self, key: ConsumerKey) {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         consumer.cancelled = true;
-        self.asking.remove(&key.number);
+        self.attaching.remove(&key.number);
         if consumer.unsettled.is_empty() {
             self.remove_consumer(key);
         }
-        self.say(ToLeader::Cancel { consumer: key });
+        self.send(ToLeader::Cancel { consumer: key });
     }
 
     fn revoke(&mut self, key: ConsumerKey) {
         if self.consumers.get(&key.number).is_some_and(|consumer| !consumer.cancelled && !consumer.spec.no_ack) {
-            let mut held = self.channels.given((key.connection, key.channel));
+            let mut held = self.channels.delivered((key.connection, key.channel));
             held.retain(|offset| self.held.get(*offset).is_some_and(|held| held.key == key));
-            self.give_back(held.into_iter().map(Offset).collect(), false);
+            self.requeue(held.into_iter().map(Offset).collect(), false);
         }
         self.cancel(key);
     }
@@ -138,14 +138,14 @@ impl QueueClient {
         let mine = |key: &ConsumerKey| key.connection == connection && key.channel == channel;
         let had = self.channels.close((connection, channel));
         for number in &had.consumers {
-            self.asking.remove(number);
+            self.attaching.remove(number);
             if let Some(consumer) = self.consumers.remove(number).filter(|consumer| !consumer.cancelled) {
-                self.say(ToLeader::Cancel { consumer: consumer.spec.key });
+                self.send(ToLeader::Cancel { consumer: consumer.spec.key });
             }
         }
-        let mut held = had.given();
+        let mut held = had.delivered();
         held.retain(|offset| self.held.get(*offset).is_some_and(|held| mine(&held.key)));
-        self.give_back(held.into_iter().map(Offset).collect(), false);
+        self.requeue(held.into_iter().map(Offset).collect(), false);
         self.outdated.retain(|_, others| {
             others.retain(|key| !mine(key));
             !others.is_empty()
@@ -153,8 +153,8 @@ impl QueueClient {
         for number in &had.gets {
             self.gets.remove(number);
         }
-        for number in &had.questions {
-            self.drop_question(*number);
+        for number in &had.queries {
+            self.drop_query(*number);
         }
         self.publishers.close(session);
     }

@@ -16,7 +16,7 @@ impl QueueClient {
         let Some(consumer) = self.consumers.get_mut(&key.number).filter(|c| !c.cancelled) else { return };
         consumer.spec.share = share;
         self.expect_report(now, key.number, share);
-        self.say(ToLeader::Share { consumer: key, share });
+        self.send(ToLeader::Share { consumer: key, share });
     }
 
     pub(super) fn expect_report(&mut self, now: Moment, consumer: u64, share: Option<Share>) {

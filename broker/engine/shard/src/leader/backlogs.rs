@@ -131,8 +131,8 @@ impl Backlog {
         }
         let swept = self.sweep.take_if(|sweep| self.runs.within(sweep.left.clone()).next().is_none());
         if swept.is_some() || self.sweep.is_none() && last.passed == 0 {
-            let rest = swept.map_or(0, |sweep| now.micros_since(sweep.began).saturating_mul(SWEEP_DELAY_FACTOR));
-            self.due = now.plus_micros(self.delay.max(rest.min(MAX_SWEEP_DELAY)));
+            let pause = swept.map_or(0, |sweep| now.micros_since(sweep.began).saturating_mul(SWEEP_DELAY_FACTOR));
+            self.due = now.plus_micros(self.delay.max(pause.min(MAX_SWEEP_DELAY)));
             self.delay = (self.delay * 2).min(MAX_DELAY);
         }
     }

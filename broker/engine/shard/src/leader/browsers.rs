@@ -74,7 +74,7 @@ impl Leader {
                 next = offset + u64::from(!is_starved);
             }
             starved.extend(is_starved.then_some(turn.key));
-            readers.gave(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_starved);
+            readers.sent(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_starved);
             self.outboxes.to(turn.key.process).read(turn.key, next, messages);
         }
         readers.keys().iter().any(|key| readers.next(key).is_some_and(|next| next < readers.end()))

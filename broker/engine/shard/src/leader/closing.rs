@@ -19,9 +19,9 @@ use crate::step::CatalogRequest;
 
 /// How long a queue may stay closed before its leader has the catalog entry changed, in
 /// microseconds.
-const LONGEST: u64 = 10_000_000;
+const MAX_CLOSED: u64 = 10_000_000;
 /// How often the deletion of an unused queue is requested, in microseconds.
-const UNUSED_RETRY: u64 = 1_000_000;
+const DELETION_RETRY: u64 = 1_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Closed {
@@ -38,7 +38,7 @@ impl Leader {
 
     /// Opens the queue if its catalog entry has changed, as deletions decided before are invalid
     /// then.
-    pub(super) fn open_again(&mut self) {
+    pub(super) fn reopen_if_changed(&mut self) {
         let version = self.assignment.version;
         self.closed.take_if(|closed| closed.at < version);
     }
@@ -56,51 +56,51 @@ impl Leader {
         if if_unused && counts.consumers > 0 {
             return Closing::InUse;
         }
-        let rests = self.queue.as_ref().is_some_and(|queue| queue.has_resting());
+        let rests = self.queue.as_ref().is_some_and(|queue| queue.has_delayed());
         // A link may have cancelled its consumer and still hold messages.
         let is_held = self.rules.is_link_buffer && counts.unacked > 0;
         if if_empty
-            && (is_held || counts.ready + self.moves.deferred() > 0 || rests || coming || self.intake.has_more())
+            && (is_held || counts.ready + self.transfers.deferred() > 0 || rests || coming || self.intake.has_more())
         {
             return Closing::NotEmpty;
         }
         self.close_now(log.clock.now);
         // The entry node that asked requests the deletion. If it does not, the leader does so
         // later.
-        self.unused_said = Some(log.clock.now);
+        self.deletion_requested_at = Some(log.clock.now);
         Closing::Closed { at: (self.epoch, self.assignment.version), messages: counts.ready }
     }
 
     /// Brings the queue's usage, and the note of it, up to date.
     pub(super) fn note_usage(&mut self, log: &mut Log<'_>) {
         let has_consumers = self.queue.as_ref().is_some_and(|queue| queue.counts().consumers > 0);
-        self.left_unused &= !has_consumers;
+        self.is_abandoned &= !has_consumers;
         self.usage.set_consumers(has_consumers, log.clock.now);
         if let Some(entry) = self.usage.note(&self.rules, log) {
-            self.questions.noting(entry);
+            self.queries.noting(entry);
         }
     }
 
     /// What to ask of the catalog, if anything: to delete an unused queue, or to change the entry
     /// of one that has been closed for too long.
     pub(super) fn request(&mut self, now: Moment) -> Option<CatalogRequest> {
-        self.left_unused &= self.usage.auto_delete;
-        if let Some(closed) = self.closed.as_mut().filter(|closed| now.micros_since(closed.since) >= LONGEST) {
+        self.is_abandoned &= self.usage.auto_delete;
+        if let Some(closed) = self.closed.as_mut().filter(|closed| now.micros_since(closed.since) >= MAX_CLOSED) {
             closed.since = now;
             let from = Arc::clone(&self.assignment);
             return Some(CatalogRequest::Isr { isr: from.isr.clone(), trailing: from.trailing.clone(), from });
         }
-        let said_lately = self.unused_said.is_some_and(|at| now.micros_since(at) < UNUSED_RETRY);
+        let is_requested = self.deletion_requested_at.is_some_and(|at| now.micros_since(at) < DELETION_RETRY);
         let has_expired = self.usage.expiry(&self.rules).is_some_and(|expiry| expiry <= now);
-        if said_lately || !(self.left_unused || has_expired) {
+        if is_requested || !(self.is_abandoned || has_expired) {
             return None;
         }
         self.close_now(now);
         // Dead letters in transit would be deleted with the queue, and a returned message may become one.
-        if self.moves.is_in_transit() || self.queue.as_ref().is_some_and(|queue| queue.is_any_returning()) {
+        if self.transfers.is_in_transit() || self.queue.as_ref().is_some_and(|queue| queue.is_any_returning()) {
             return None;
         }
-        self.unused_said = Some(now);
+        self.deletion_requested_at = Some(now);
         Some(CatalogRequest::DeleteUnused(Arc::clone(&self.assignment)))
     }
 }

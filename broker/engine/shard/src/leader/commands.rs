@@ -30,12 +30,12 @@ struct Publish {
 
 /// The publishes of one session, from a command on.
 #[derive(Debug, Serialize, Deserialize)]
-struct Held {
+struct BlockedSession {
     floor: u64,
     publishes: VecDeque<Publish>,
 }
 
-impl Held {
+impl BlockedSession {
     /// Adds publishes. Those that are here already are replaced, so that no more are held than the
     /// entry node has unanswered.
     fn add(&mut self, floor: u64, mut prev: u64, messages: Vec<(u64, Message)>) {
@@ -52,7 +52,7 @@ impl Held {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Commands {
-    held: BTreeMap<Session, Held>,
+    held: BTreeMap<Session, BlockedSession>,
 }
 
 impl Commands {
@@ -87,7 +87,7 @@ impl Leader {
         if let Some(first) = messages.iter().position(|(_, message)| read(message).is_some()) {
             let behind = messages.split_off(first);
             let before = messages.last().map_or(prev, |(sequence, _)| *sequence);
-            let mut held = Held { floor, publishes: VecDeque::new() };
+            let mut held = BlockedSession { floor, publishes: VecDeque::new() };
             held.add(floor, before, behind);
             self.commands.held.insert(session, held);
         }
@@ -100,7 +100,7 @@ impl Leader {
         if self.rules.kind != Kind::Delayed {
             return;
         }
-        let over = self.intake.schedule.take_over();
+        let over = self.intake.schedule.take_finished();
         if !over.is_empty() {
             let offsets = over.into_iter().map(Offset).collect();
             log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
@@ -112,7 +112,7 @@ impl Leader {
         for (session, mut held) in std::mem::take(&mut self.commands.held) {
             while let Some(Publish { prev, sequence, message }) = held.publishes.pop_front() {
                 match read(&message) {
-                    Some(_) if self.questions.is_publishing(&session) => {
+                    Some(_) if self.queries.is_publishing(&session) => {
                         held.publishes.push_front(Publish { prev, sequence, message });
                         break;
                     }
@@ -147,7 +147,7 @@ impl Leader {
         }
         let (terms, offset) = (with_senders(refusal, senders), log.replica.next_offset().0);
         let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
-        self.questions.publishing(session, entry);
+        self.queries.publishing(session, entry);
         if log.replica.next_offset().0 == offset {
             // It was refused, or decided before, or an earlier publish is missing.
             return;
@@ -167,17 +167,17 @@ impl Leader {
 
     /// The messages of a delay queue that are due after this time and offset, in this order; at most
     /// so many. `None` while they are not all known.
-    pub(crate) fn scheduled(&self, after: (u64, u64), most: usize) -> Option<Vec<(u64, u64)>> {
+    pub(crate) fn scheduled(&self, after: (u64, u64), limit: usize) -> Option<Vec<(u64, u64)>> {
         let queue = self.queue.as_ref().filter(|_| !self.intake.has_more())?;
-        Some(self.intake.schedule.after(queue, after, most))
+        Some(self.intake.schedule.after(queue, after, limit))
     }
 
     /// Messages whose rest is over are ready, unless they wait for their time in a delay queue. Those
     /// move on.
-    pub(super) fn are_due(&mut self, awake: Vec<u64>, now: u64, log: &mut Log<'_>) {
+    pub(super) fn forward_due(&mut self, ended: Vec<u64>, now: u64, log: &mut Log<'_>) {
         let Some(queue) = self.queue.as_mut().filter(|_| self.rules.kind == Kind::Delayed) else { return };
-        let mut due = self.intake.schedule.due(queue, awake, now);
-        due.retain(|offset| queue.doom(*offset));
-        self.bury(due, Reason::Due, log);
+        let mut due = self.intake.schedule.due(queue, ended, now);
+        due.retain(|offset| queue.retire(*offset));
+        self.discard(due, Reason::Due, log);
     }
 }

@@ -47,7 +47,7 @@ impl Leader {
             self.outboxes.to(session.process).refuse(session, ranges);
         }
         self.gate.committed(queue_state.next_offset().0);
-        self.questions.committed(index);
+        self.queries.committed(index);
         self.named.committed(queue_state, &mut self.outboxes);
         let Some(queue) = &mut self.queue else {
             if index >= self.takeover.inherited || mutation::on(Mutation::ServeBeforeInherited) {
@@ -68,10 +68,10 @@ impl Leader {
         }
         queue.set_watermark(watermark.0);
         let mut last: Option<(Process, Vec<Offset>)> = None;
-        let moving = !self.moves.is_idle();
+        let moving = !self.transfers.is_idle();
         for offset in settled.into_iter().flatten().map(Offset) {
             if moving {
-                self.moves.over(offset.0);
+                self.transfers.over(offset.0);
             }
             self.intake.settled(offset.0, queue_state.live());
             self.retries.settled(offset.0);
@@ -89,11 +89,11 @@ impl Leader {
                 }
                 None => {
                     self.supply.bodies.forget(offset.0, budget);
-                    self.questions.settled(offset.0);
+                    self.queries.settled(offset.0);
                 }
             }
-            if !self.askers.is_empty() {
-                for process in self.askers.remove(&offset.0).unwrap_or_default() {
+            if !self.settle_waiters.is_empty() {
+                for process in self.settle_waiters.remove(&offset.0).unwrap_or_default() {
                     self.outboxes.to(process).settled.push(offset);
                 }
             }
@@ -116,22 +116,22 @@ impl Leader {
         }
         reclaimed.into_iter().for_each(|offset| queue.reclaimed(offset));
         for range in ignored {
-            self.tell_askers(range);
+            self.notify_settle_waiters(range);
         }
         self.answer_purges();
     }
 
     /// These messages are gone, so everyone who asked to settle them is notified. The range may hold
     /// offsets that never existed.
-    fn tell_askers(&mut self, range: Range<u64>) {
-        let mut asked: Vec<u64> = if range.end - range.start <= self.askers.len() as u64 {
+    fn notify_settle_waiters(&mut self, range: Range<u64>) {
+        let mut asked: Vec<u64> = if range.end - range.start <= self.settle_waiters.len() as u64 {
             range.collect()
         } else {
-            self.askers.keys().copied().filter(|offset| range.contains(offset)).collect()
+            self.settle_waiters.keys().copied().filter(|offset| range.contains(offset)).collect()
         };
         asked.sort_unstable();
         for offset in asked {
-            for process in self.askers.remove(&offset).unwrap_or_default() {
+            for process in self.settle_waiters.remove(&offset).unwrap_or_default() {
                 self.outboxes.to(process).settled.push(Offset(offset));
             }
         }
@@ -165,7 +165,7 @@ impl Leader {
     }
 
     pub(super) fn answer_purges(&mut self) {
-        while let Some((from, message)) = self.questions.purged() {
+        while let Some((from, message)) = self.queries.purged() {
             self.outboxes.to(from).answers.push(message);
         }
     }

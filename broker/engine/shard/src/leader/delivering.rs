@@ -14,7 +14,7 @@ impl Leader {
     pub(super) fn serve_gets(&mut self, log: &Log<'_>, budget: &mut Budget, codec: &dyn Codec) {
         let Some(queue) = &mut self.queue else { return };
         let delayed = self.rules.kind == Kind::Delayed;
-        while let Some(key) = self.questions.first_get() {
+        while let Some(key) = self.queries.first_get() {
             let message = match if delayed { None } else { self.supply.next(queue, budget) } {
                 Some((offset, mut message)) => {
                     let count = log.queue_state().count(offset);
@@ -37,7 +37,7 @@ impl Leader {
                     ToEntry::Empty { key, ready: 0 }
                 }
             };
-            self.questions.got();
+            self.queries.pop_get();
             self.outboxes.to(key.process).answers.push(message);
         }
     }

@@ -102,10 +102,10 @@ impl Departed {
         let (mut offsets, mut dead) = (Vec::new(), Vec::new());
         for (offset, count) in queue.held_by(|key| left.contains(&key.process)) {
             if rules.delivery_limit.is_some_and(|limit| count >= limit) && !queue.is_reserved(offset) {
-                if queue.doom(offset) {
+                if queue.retire(offset) {
                     dead.push(offset);
                 }
-            } else if queue.give_back(offset) {
+            } else if queue.start_return(offset) {
                 offsets.push((Offset(offset), count + 1));
             }
         }

@@ -48,20 +48,21 @@ fn refuses(rules: &Rules) -> bool {
 
 impl Leader {
     /// Whether every new publish is accepted as it is, so that a block need not be decoded.
-    pub(crate) fn stores_unread(&self) -> bool {
+    pub(crate) fn accepts_blocks(&self) -> bool {
         let rules = &*self.rules;
-        let decides = refuses(rules) || dedup_keys::asks(rules) || rules.partition.is_partitioned() || rules.standby;
+        let decides =
+            refuses(rules) || dedup_keys::is_enabled(rules) || rules.partition.is_partitioned() || rules.standby;
         let waits = !self.can_decide_all() || !self.held_publishes.is_empty() || self.is_closed();
         rules.kind == Kind::Queue && !decides && rules.selector.is_none() && !waits && !self.traces.is_on()
     }
 
     /// Whether the bytes of uncommitted publishes have to be counted.
-    pub(super) fn weighs_publishes(&self) -> bool {
+    pub(super) fn counts_uncommitted_bytes(&self) -> bool {
         refuses(&self.rules) && self.rules.max_bytes.is_some()
     }
 
     /// Whether the limits allow these publishes even if all messages in the log are ready.
-    pub(super) fn surely_fit(&self, messages: &[(u64, Message)], log: &Log<'_>) -> bool {
+    pub(super) fn certainly_fit(&self, messages: &[(u64, Message)], log: &Log<'_>) -> bool {
         let state = log.queue_state();
         let length = state.live().len() + (log.replica.next_offset().0 - state.next_offset().0) + messages.len() as u64;
         let bytes = || {
@@ -88,7 +89,7 @@ impl Leader {
         // Messages from a backup were in the queue before.
         let is_new = session.kind != SessionKind::Restore;
         let refuses = is_new && refuses(&self.rules);
-        let knows = dedup_keys::asks(&self.rules);
+        let knows = dedup_keys::is_enabled(&self.rules);
         let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
         let (codec, mut unwanted) = (settings.codec, BTreeSet::new());
         let misrouted = self.misrouted(messages, codec);
@@ -109,7 +110,7 @@ impl Leader {
             let bodies = self.queue.as_ref().map_or(0, |queue| queue.body_bytes()) + self.gate.bytes;
             // Dead letters that are kept indefinitely count against the limits, so that they are bounded too.
             let keeps = self.rules.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
-            let kept = if keeps { self.moves.deferred() } else { 0 };
+            let kept = if keeps { self.transfers.deferred() } else { 0 };
             let bodies = bodies + kept * self.queue.as_ref().map_or(0, |queue| queue.mean_body_size());
             let room = |max: Option<u64>, used: u64| max.map_or(u64::MAX, |max| max.saturating_sub(used));
             terms.room = Some((room(self.rules.max_length, ready + coming + kept), room(self.rules.max_bytes, bodies)));
@@ -123,7 +124,7 @@ impl Leader {
     }
 
     /// Dead-letters messages that were refused because the queue was full.
-    pub(super) fn turn_away(&mut self, log: &mut Log<'_>) {
+    pub(super) fn retire_refused(&mut self, log: &mut Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
         if log.queue_state().doomed().is_empty() {
             return;
@@ -134,10 +135,10 @@ impl Leader {
                 break;
             }
             self.gate.sorted = offset + 1;
-            if queue.doom(offset) {
+            if queue.retire(offset) {
                 dead.push(offset);
             }
         }
-        self.bury(dead, Reason::MaxLength, log);
+        self.discard(dead, Reason::MaxLength, log);
     }
 }

@@ -38,7 +38,7 @@ impl Leader {
         self.can_decide_all()
             || !self.rules.releases_keys
                 && session.kind != SessionKind::Restore
-                && (self.surely_fit(messages, log) || mutation::on(Mutation::RefuseEarly))
+                && (self.certainly_fit(messages, log) || mutation::on(Mutation::RefuseEarly))
     }
 
     /// Returns the message if it can be handled now, and holds it back otherwise. Publishes beyond

@@ -21,13 +21,13 @@ use warren_replication::record;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
-use crate::seek::{Seek, Wanted};
+use crate::seek::{ReadTarget, Seek};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
     rules: Arc<Rules>,
     /// Committed messages that have not been examined yet.
-    todo: RangeSet,
+    unexamined: RangeSet,
     /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
     pub(super) seek: Seek,
@@ -37,7 +37,7 @@ pub(super) struct Intake {
 }
 
 /// Whether these rules need the envelope of every message.
-fn asks(rules: &Rules) -> bool {
+fn needs_envelopes(rules: &Rules) -> bool {
     rules.max_priority > 0
         || rules.message_ttl.is_some()
         || rules.max_bytes.is_some()
@@ -47,7 +47,7 @@ fn asks(rules: &Rules) -> bool {
 
 /// The rules that decide what is learned about each message. If these stay the same, no message has
 /// to be examined again.
-fn asked(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>) {
+fn metadata_rules(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>) {
     (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref())
 }
 
@@ -55,7 +55,7 @@ impl Intake {
     pub(super) fn new(rules: Arc<Rules>) -> Self {
         Self {
             rules,
-            todo: RangeSet::default(),
+            unexamined: RangeSet::default(),
             inherited: 0,
             seek: Seek::default(),
             schedule: Schedule::default(),
@@ -73,49 +73,49 @@ impl Intake {
     ) {
         let before = std::mem::replace(&mut self.rules, rules);
         if let Some(queue) = queue
-            && asked(&before) != asked(&self.rules)
+            && metadata_rules(&before) != metadata_rules(&self.rules)
         {
-            queue.forget_times();
+            queue.clear_due_times();
             // Groups are assigned in order, so a read that is under way must not overtake older messages.
             self.seek = Seek::default();
-            self.learn_later(queue_state);
+            self.schedule_examination(queue_state);
         }
     }
 
-    fn learn_later(&mut self, queue_state: &QueueState) {
-        let is_all = asks(&self.rules) || self.rules.groups.is_some();
+    fn schedule_examination(&mut self, queue_state: &QueueState) {
+        let is_all = needs_envelopes(&self.rules) || self.rules.groups.is_some();
         let later = if is_all { queue_state.live() } else { queue_state.expiring() };
-        later.iter().for_each(|range| self.todo.insert(range));
+        later.iter().for_each(|range| self.unexamined.insert(range));
     }
 
     /// After a takeover: returns the messages that are ready without being examined. The others are
     /// read from the log first.
     pub(super) fn inherit(&mut self, queue_state: &QueueState) -> Vec<std::ops::Range<u64>> {
         self.inherited = queue_state.next_offset().0;
-        self.learn_later(queue_state);
+        self.schedule_examination(queue_state);
         let mut known = queue_state.live().clone();
-        self.todo.iter().for_each(|range| known.remove(range));
+        self.unexamined.iter().for_each(|range| known.remove(range));
         known.iter().collect()
     }
 
     /// Whether an inherited message has not been examined yet.
     pub(super) fn is_inheriting(&self) -> bool {
-        self.todo.first().is_some_and(|first| first < self.inherited)
+        self.unexamined.first().is_some_and(|first| first < self.inherited)
     }
 
     /// Whether any message has not been examined yet.
     pub(super) fn has_more(&self) -> bool {
-        !self.todo.is_empty()
+        !self.unexamined.is_empty()
     }
 
     /// The first message that has not been examined yet.
     pub(super) fn first_awaited(&self) -> Option<u64> {
-        self.todo.first()
+        self.unexamined.first()
     }
 
     /// Whether this message has not been examined yet.
     pub(super) fn awaits(&self, offset: u64) -> bool {
-        self.todo.contains(offset)
+        self.unexamined.contains(offset)
     }
 
     /// Takes in the messages of a committed entry.
@@ -129,26 +129,28 @@ impl Intake {
         codec: &dyn Codec,
     ) {
         let offsets = first..first + weights.len() as u64;
-        let is_plain = !expiring && !asks(&self.rules);
+        let is_plain = !expiring && !needs_envelopes(&self.rules);
         match entry {
-            _ if !self.todo.is_empty() => self.todo.insert(offsets),
+            _ if !self.unexamined.is_empty() => self.unexamined.insert(offsets),
             _ if is_plain && self.rules.groups.is_none() => queue.published(first, weights),
             Some(entry) if is_plain => {
                 queue.published(first, weights);
                 let time = record::time(entry).unwrap_or_default();
                 if record::rows(entry, |offset, row| self.assign_group(queue, codec, (time, offset.0, &row))).is_err() {
-                    self.todo.insert(offsets);
+                    self.unexamined.insert(offsets);
                 }
             }
-            Some(entry) => each(entry, |time, offset, message| self.examine(queue, codec, (time, offset, message))),
-            None => self.todo.insert(offsets),
+            Some(entry) => {
+                for_each_message(entry, |time, offset, message| self.examine(queue, codec, (time, offset, message)))
+            }
+            None => self.unexamined.insert(offsets),
         }
     }
 
     /// A message has left the queue.
     pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
-        if !self.todo.is_empty() {
-            self.todo.remove_one(offset);
+        if !self.unexamined.is_empty() {
+            self.unexamined.remove_one(offset);
         }
         self.schedule.settled(offset, live);
         if self.rules.releases_keys {
@@ -157,14 +159,14 @@ impl Intake {
     }
 
     /// The part of the log to read next, if any.
-    pub(super) fn wanted(&mut self) -> Option<Wanted> {
+    pub(super) fn wanted(&mut self) -> Option<ReadTarget> {
         if self.seek.is_reading() {
             return None;
         }
-        let first = self.todo.first()?;
+        let first = self.unexamined.first()?;
         Some(match self.seek.next() {
-            Some(Wanted::Index(index, from)) if from <= first => Wanted::Index(index, first),
-            _ => Wanted::Offset(first),
+            Some(ReadTarget::Index(index, from)) if from <= first => ReadTarget::Index(index, first),
+            _ => ReadTarget::Offset(first),
         })
     }
 
@@ -173,10 +175,10 @@ impl Intake {
         let Some(want) = self.seek.answered(request) else { return };
         let mut last = None;
         for entry in entries {
-            each(entry, |time, offset, message| {
+            for_each_message(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are
                 // skipped.
-                if self.todo.remove_one(offset) {
+                if self.unexamined.remove_one(offset) {
                     self.examine(queue, codec, (time, offset, message));
                 }
             });
@@ -199,7 +201,7 @@ impl Intake {
         let delivery_time = envelope.annotations.delivery_time.filter(is_delayed);
         queue.arrived(arrival(rules, stored, &envelope));
         if delivery_time.is_some() {
-            queue.rest(offset, delivery_time);
+            queue.delay(offset, delivery_time);
         }
         self.assign_group(queue, codec, (time, offset, &message.row()));
         // Publishers are not notified about a delay queue.
@@ -217,7 +219,7 @@ impl Intake {
 }
 
 /// Calls `take` for each message of an entry, in order.
-fn each(entry: &Bytes, mut take: impl FnMut(u64, u64, &Message)) {
+fn for_each_message(entry: &Bytes, mut take: impl FnMut(u64, u64, &Message)) {
     let (Ok(time), Ok(messages)) = (record::time(entry), record::messages(entry)) else { return };
     for (offset, message) in &messages {
         take(time, offset.0, message);

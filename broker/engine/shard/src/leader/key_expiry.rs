@@ -11,7 +11,7 @@ use super::Log;
 use crate::dedup_keys;
 
 /// So many keys are not worth an entry.
-const FEW: usize = 1_024;
+const MIN_CLEANUP: usize = 1_024;
 /// How long a key may outlast its time, in milliseconds. Publishes usually remove it before that.
 const GRACE: u64 = 1_000;
 
@@ -28,12 +28,12 @@ impl KeyExpiry {
     pub(super) fn run(&mut self, rules: &Rules, wall: u64, log: &mut Log<'_>) {
         self.due = self.due_in(log.queue_state());
         if self.due.take_if(|due| *due <= wall).is_some() {
-            self.proposed = log.propose(Proposal::Keys { keys: Vec::new(), most: dedup_keys::most(rules) });
+            self.proposed = log.propose(Proposal::Keys { keys: Vec::new(), most: dedup_keys::max_keys(rules) });
         }
     }
 
     fn due_in(&self, state: &QueueState) -> Option<u64> {
-        let is_worthwhile = state.keys().len() > FEW && state.applied().index >= self.proposed;
+        let is_worthwhile = state.keys().len() > MIN_CLEANUP && state.applied().index >= self.proposed;
         state.keys().first_expiry().filter(|_| is_worthwhile).map(|expiry| expiry.saturating_add(GRACE))
     }
 }

@@ -12,11 +12,11 @@ use warren_replication::step::Proposal;
 use warren_replication::types::{Offset, Process, SessionKind};
 
 use super::notes::propose_return;
-use super::questions::Question;
+use super::queries::Query;
 use super::{Leader, Log, only, options, with_senders};
 use crate::cluster_view::ClusterView;
 use crate::step::{Discard, TraceEvent};
-use crate::takeover::Waits;
+use crate::takeover::Blocker;
 
 /// The number of purges whose results the log keeps.
 const RECENT_PURGES: usize = 4;
@@ -36,11 +36,11 @@ impl Leader {
                     self.before_restore(messages.len(), &mut senders, log);
                 }
                 let terms = with_senders(self.terms(session, &messages, log, cluster.settings), senders);
-                let weighs = self.weighs_publishes();
+                let weighs = self.counts_uncommitted_bytes();
                 let bodies = if weighs { messages.iter().map(|(_, m)| m.body.len() as u64).sum() } else { 0 };
                 let start = log.replica.next_offset();
                 let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
-                self.questions.publishing(session, entry);
+                self.queries.publishing(session, entry);
                 let end = log.replica.next_offset();
                 // Repeated publishes add nothing, and no commit would release their bytes.
                 if weighs && end > start {
@@ -55,7 +55,7 @@ impl Leader {
             }
             ToLeader::Block(published) => {
                 let session = published.session;
-                self.questions.publishing(session, log.propose(Proposal::Block(published)));
+                self.queries.publishing(session, log.propose(Proposal::Block(published)));
             }
             ToLeader::EndSession { session } => {
                 if log.queue_state().sessions().get(&session).is_some() {
@@ -79,7 +79,7 @@ impl Leader {
                 self.waiting.retain(|(process, _)| *process != from);
                 self.claimed_before.remove(&from.node);
                 self.waiting.push_back((from, message));
-                self.work_off(log, cluster);
+                self.process_waiting(log, cluster);
             }
             message => {
                 if self.waiting.is_empty() && self.may(&message, cluster) {
@@ -97,17 +97,17 @@ impl Leader {
             // A share or credit must not overtake its consumer.
             (ToLeader::Consume { .. } | ToLeader::Share { .. } | ToLeader::Flow { .. }, None) => !self.is_closed(),
             (_, None) => true,
-            (ToLeader::Claim { .. }, Some(waits)) => waits != Waits::Log && self.queue.is_some(),
-            (ToLeader::Settle { .. }, Some(waits)) => waits == Waits::Claims || self.delivers_early(cluster),
+            (ToLeader::Claim { .. }, Some(waits)) => waits != Blocker::Log && self.queue.is_some(),
+            (ToLeader::Settle { .. }, Some(waits)) => waits == Blocker::Claims || self.delivers_early(cluster),
             (ToLeader::Return { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. }, Some(waits)) => {
-                waits == Waits::Claims
+                waits == Blocker::Claims
             }
             _ => false,
         }
     }
 
     /// Handles waiting messages that no longer have to wait.
-    pub(super) fn work_off(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(super) fn process_waiting(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         for _ in 0..self.waiting.len() {
             let Some((from, message)) = self.waiting.pop_front() else { return };
             if self.may(&message, cluster) {
@@ -149,14 +149,14 @@ impl Leader {
                     Err(_) => ConsumeOutcome::ExclusiveUse,
                 };
                 self.tags.note(&spec, &self.rules, queue);
-                self.left_unused = false;
+                self.is_abandoned = false;
                 let message = ToEntry::Consuming { consumer: spec.key, outcome };
                 self.outboxes.to(from).consuming.push(message);
                 self.attached(&spec, log);
                 self.note_usage(log);
             }
             ToLeader::Cancel { consumer } => {
-                self.left_unused |= queue.detach(&consumer);
+                self.is_abandoned |= queue.detach(&consumer);
                 self.demand.unsubscribe(&consumer);
                 self.detach_browsers(|key| *key == consumer);
                 self.promise_order(log.clock.now);
@@ -182,7 +182,7 @@ impl Leader {
                         // A message reserved for another site is not dead before that site says so.
                         Some(_) if count > limit && !queue.is_reserved(offset.0) => dead.push(offset),
                         Some(_) => {
-                            queue.give_back(offset.0);
+                            queue.start_return(offset.0);
                             counting.push((offset, count));
                         }
                         None => self.outboxes.to(from).returned.push(offset),
@@ -206,9 +206,9 @@ impl Leader {
                 }
                 if !counting.is_empty() {
                     let entry = propose_return(counting, unused, queue, &self.rules, log);
-                    self.questions.returning(from, entry);
+                    self.queries.returning(from, entry);
                 }
-                self.kill(from, &dead, Reason::DeliveryLimit, log);
+                self.retire_for_client(from, &dead, Reason::DeliveryLimit, log);
             }
             ToLeader::Release { offsets } => {
                 for (offset, count) in offsets {
@@ -223,11 +223,11 @@ impl Leader {
                     self.annotations.add(offset, annotations, log);
                 }
             }
-            ToLeader::Get { key } => self.questions.ask(from, Question::Get(key), queue.head().is_none()),
-            ToLeader::Purge { request } => self.questions.ask(from, Question::Purge(request), false),
-            ToLeader::Count { request } => self.questions.ask(from, Question::Count(request), false),
+            ToLeader::Get { key } => self.queries.push(from, Query::Get(key), queue.head().is_none()),
+            ToLeader::Purge { request } => self.queries.push(from, Query::Purge(request), false),
+            ToLeader::Count { request } => self.queries.push(from, Query::Count(request), false),
             ToLeader::Close { request, if_unused, if_empty } => {
-                self.questions.ask(from, Question::Close { request, if_unused, if_empty }, false);
+                self.queries.push(from, Query::Close { request, if_unused, if_empty }, false);
             }
             // Only streams are acknowledged by count, or fetched from.
             ToLeader::Acknowledged { .. } | ToLeader::Fetch { .. } => {}
@@ -248,24 +248,24 @@ impl Leader {
         if !self.rules.standby && queue.has_room() && queue.head().is_some_and(|head| head >= queue.watermark()) {
             return;
         }
-        let goes = self.is_closed() || self.usage.auto_delete && self.left_unused && queue.counts().consumers == 0;
-        for (from, question) in self.questions.due(goes) {
-            self.answer(from, question, log);
+        let goes = self.is_closed() || self.usage.auto_delete && self.is_abandoned && queue.counts().consumers == 0;
+        for (from, query) in self.queries.due(goes) {
+            self.answer(from, query, log);
         }
     }
 
     /// Answers a question, or starts what its answer needs.
-    fn answer(&mut self, from: Process, question: Question, log: &mut Log<'_>) {
+    fn answer(&mut self, from: Process, query: Query, log: &mut Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
-        match question {
-            Question::Get(key) => self.questions.get(key),
-            Question::Purge(request) => self.purge(from, request, log),
-            Question::Count(request) => {
+        match query {
+            Query::Get(key) => self.queries.get(key),
+            Query::Purge(request) => self.purge(from, request, log),
+            Query::Count(request) => {
                 let counts = queue.counts();
                 let message = ToEntry::Counted { request, ready: counts.ready, consumers: counts.consumers };
                 self.outboxes.to(from).answers.push(message);
             }
-            Question::Close { request, if_unused, if_empty } => {
+            Query::Close { request, if_unused, if_empty } => {
                 let closing = self.close(if_unused, if_empty, log);
                 self.outboxes.to(from).answers.push(ToEntry::Closed { request, closing });
             }
@@ -273,7 +273,7 @@ impl Leader {
     }
 
     fn purge(&mut self, from: Process, request: u64, log: &mut Log<'_>) {
-        let Some(queue) = self.queue.as_mut().filter(|_| !self.questions.is_purging(from, request)) else { return };
+        let Some(queue) = self.queue.as_mut().filter(|_| !self.queries.is_purging(from, request)) else { return };
         // The answer was lost with a link or a leader. Purging again would remove newer messages.
         if let Some(purge) = self.recent_purges.iter().find(|purge| (purge.from, purge.request) == (from, request)) {
             return self.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: purge.messages });
@@ -285,15 +285,15 @@ impl Leader {
             if !purged.is_empty() {
                 self.drop_all(purged, Reason::Purged, log);
             }
-            return self.questions.ask(from, Question::Purge(request), false);
+            return self.queries.push(from, Query::Purge(request), false);
         }
         let messages = std::mem::take(&mut self.purged_so_far);
-        self.questions.purge(from, request, messages, purged.clone());
+        self.queries.purge(from, request, messages, purged.clone());
         self.drop_all(purged, Reason::Purged, log);
         if messages > 0 && self.rules.format_3 {
             self.recent_purges.push(Purge { from, request, messages });
             self.recent_purges.drain(..self.recent_purges.len().saturating_sub(RECENT_PURGES));
-            self.questions.noting(log.propose(Proposal::Note(Note::Purges(self.recent_purges.clone()))));
+            self.queries.noting(log.propose(Proposal::Note(Note::Purges(self.recent_purges.clone()))));
         }
         self.answer_purges();
     }
@@ -307,12 +307,12 @@ impl Leader {
 
     fn settle(&mut self, from: Process, mut offsets: Vec<Offset>, reason: SettleReason, log: &mut Log<'_>) {
         if reason == SettleReason::Rejected && self.rules.dead_letter.is_some() {
-            return self.kill(from, &offsets, Reason::Rejected, log);
+            return self.retire_for_client(from, &offsets, Reason::Rejected, log);
         }
         if let Some(queue) = self.queue.as_ref().filter(|queue| queue.has_watched()) {
             let watched: Vec<Offset> = offsets.extract_if(.., |offset| queue.is_watched(offset.0)).collect();
             let reason = if reason == SettleReason::Rejected { Reason::Rejected } else { Reason::Acknowledged };
-            self.kill(from, &watched, reason, log);
+            self.retire_for_client(from, &watched, reason, log);
         }
         let Some(queue) = &mut self.queue else { return };
         offsets.retain(|offset| {
@@ -329,7 +329,7 @@ impl Leader {
                         self.outboxes.to(from).settled.push(*offset);
                     }
                     if !holds {
-                        self.askers.entry(offset.0).or_default().push(from);
+                        self.settle_waiters.entry(offset.0).or_default().push(from);
                     }
                     leave == Leave::Leaving
                 }
@@ -360,7 +360,7 @@ impl Leader {
             self.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
             let entry = log.propose(Proposal::Settle { offsets, reason });
             if self.expedite_settles(log) {
-                self.questions.returning(from, entry);
+                self.queries.returning(from, entry);
             }
         }
     }
@@ -372,10 +372,10 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         self.takeover.claimed(from);
         self.departed.claimed(from);
-        self.questions.forget(|process| process == from);
+        self.queries.forget(|process| process == from);
         for key in queue.consumers() {
             if key.process == from && !consumers.iter().any(|spec| spec.key == key) {
-                self.left_unused |= queue.detach(&key);
+                self.is_abandoned |= queue.detach(&key);
             }
         }
         for spec in consumers {

@@ -38,10 +38,9 @@ mod intake;
 mod key_expiry;
 mod log;
 mod messages;
-mod moves;
 mod notes;
 mod partition;
-mod questions;
+mod queries;
 mod queued_keys;
 mod reads;
 mod recipients;
@@ -57,6 +56,7 @@ mod succession;
 mod supply;
 mod tags;
 mod traces;
+mod transfers;
 mod usage;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -82,7 +82,7 @@ use crate::exemption::Limits;
 use crate::named::NamedRequests;
 use crate::outbox::Outboxes;
 use crate::step::{CatalogRequest, Totals};
-use crate::takeover::{Takeover, Waits};
+use crate::takeover::{Blocker, Takeover};
 use browsers::Browsers;
 use closing::Closed;
 use commands::Commands;
@@ -93,10 +93,9 @@ use held_publishes::HeldPublishes;
 use intake::Intake;
 use key_expiry::KeyExpiry;
 pub(crate) use log::Log;
-use moves::Moves;
 use notes::Unapplied;
 use partition::Resizing;
-use questions::Questions;
+use queries::Queries;
 use recipients::Review;
 use reserving::number;
 use retry::Retries;
@@ -107,10 +106,11 @@ use succession::Rotation;
 use supply::Supply;
 use tags::Tags;
 use traces::{Traces, only};
+use transfers::TransferQueue;
 use usage::Usage;
 
 /// The wall clock may be set, so it is read again after this many milliseconds.
-const LOOK_AGAIN: u64 = 60_000;
+const MAX_TIMER_MILLIS: u64 = 60_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Leader {
@@ -137,7 +137,7 @@ pub(crate) struct Leader {
     browsers: Option<Box<Browsers>>,
     /// Exists while there are browsers or selective consumers.
     scan: Option<Box<Scan>>,
-    pub(crate) moves: Moves,
+    pub(crate) transfers: TransferQueue,
     /// Messages below this offset may have been delivered before they came back from a backup.
     restored: u64,
     limits: Limits,
@@ -159,8 +159,8 @@ pub(crate) struct Leader {
     /// Nodes whose claim is waiting although its link has broken since.
     claimed_before: BTreeSet<NodeId>,
     /// Processes other than the holder that asked to be told when this message is settled.
-    askers: FxHashMap<u64, Vec<Process>>,
-    questions: Questions,
+    settle_waiters: FxHashMap<u64, Vec<Process>>,
+    queries: Queries,
     demand: Demand,
     departed: Departed,
     senders: Senders,
@@ -181,8 +181,8 @@ pub(crate) struct Leader {
     /// The other sites that share the queue. The queue knows each by its index here.
     sites: Vec<Bytes>,
     /// Whether the last consumer seems to have left permanently.
-    left_unused: bool,
-    unused_said: Option<Moment>,
+    is_abandoned: bool,
+    deletion_requested_at: Option<Moment>,
     /// Set while the queue is shut and about to be deleted.
     closed: Option<Closed>,
     /// The counters that the replication core does not keep itself.
@@ -208,8 +208,8 @@ impl Leader {
         }
         let mut traces = Traces::default();
         traces.turn_on(rules.traced);
-        let mut moves = Moves::default();
-        moves.has_origins = rules.format_3;
+        let mut transfers = TransferQueue::default();
+        transfers.has_origins = rules.format_3;
         Self {
             epoch: assignment.epoch,
             assignment: Arc::clone(assignment),
@@ -228,7 +228,7 @@ impl Leader {
             supply: Supply::default(),
             browsers: None,
             scan: None,
-            moves,
+            transfers,
             restored: 0,
             limits: Limits::default(),
             unapplied: Unapplied::default(),
@@ -240,8 +240,8 @@ impl Leader {
             held_back: Vec::new(),
             waiting: VecDeque::new(),
             claimed_before: BTreeSet::new(),
-            askers: FxHashMap::default(),
-            questions: Questions::default(),
+            settle_waiters: FxHashMap::default(),
+            queries: Queries::default(),
             demand: Demand::default(),
             departed: Departed::default(),
             senders: Senders::default(),
@@ -257,8 +257,8 @@ impl Leader {
             tags: Tags::default(),
             reported_activation: 0,
             sites: Vec::new(),
-            left_unused: false,
-            unused_said: None,
+            is_abandoned: false,
+            deletion_requested_at: None,
             closed: None,
             totals,
             inherited_totals: totals,
@@ -275,22 +275,22 @@ impl Leader {
         self.takeover.assigned(assignment);
         self.recipients.set_generation(generation);
         self.assignment = Arc::clone(assignment);
-        self.open_again();
+        self.reopen_if_changed();
     }
 
     /// Why consumers get nothing at the moment, if that is so.
-    pub(crate) fn waits(&self, cluster: &ClusterView<'_>) -> Option<Waits> {
+    pub(crate) fn waits(&self, cluster: &ClusterView<'_>) -> Option<Blocker> {
         let queue = self.queue.as_ref();
         if queue.is_none() || self.intake.is_inheriting() {
-            Some(Waits::Log)
+            Some(Blocker::Log)
         } else if !self.takeover.is_fenced(cluster.now) {
-            Some(Waits::Predecessor)
+            Some(Blocker::Predecessor)
         } else if self.released {
-            Some(Waits::Successor)
+            Some(Blocker::Successor)
         } else if !cluster.leased() {
-            Some(Waits::Lease)
+            Some(Blocker::Lease)
         } else if queue.is_some_and(|queue| !queue.is_open()) {
-            Some(Waits::Claims)
+            Some(Blocker::Claims)
         } else {
             None
         }
@@ -305,14 +305,14 @@ impl Leader {
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
         let queue = self.queue.as_ref().filter(|_| !self.rules.standby)?;
         // The wall clock may be set, so this is looked at again soon.
-        let dues = [queue.next_due(), queue.next_check(), queue.next_wake(), self.key_expiry.due];
+        let dues = [queue.next_due(), queue.next_check(), queue.next_delay_end(), self.key_expiry.due];
         let message = dues.into_iter().flatten().min().map(|due| {
-            let millis = due.saturating_sub(clock.wall).min(LOOK_AGAIN);
+            let millis = due.saturating_sub(clock.wall).min(MAX_TIMER_MILLIS);
             clock.now.plus_micros(millis * 1_000)
         });
         let read = self.statistics.missing(queue, &self.supply.bodies).filter(|_| self.rules.kind != Kind::Delayed);
         let read = read.map(|(_, at)| at);
-        [message, self.usage.due(&self.rules), self.moves.due(), self.rotation.due, self.review.due, read]
+        [message, self.usage.due(&self.rules), self.transfers.due(), self.rotation.due, self.review.due, read]
             .into_iter()
             .flatten()
             .min()
@@ -326,9 +326,9 @@ impl Leader {
             || !self.waiting.is_empty()
             || !self.departed.is_empty()
             || !self.commands.is_empty()
-            || self.questions.wants_ticks()
+            || self.queries.wants_ticks()
             || self.intake.has_more()
-            || self.left_unused
+            || self.is_abandoned
             || self.is_resizing()
             || self.is_closed()
             || (queue.head().is_some() && (queue.has_room() || self.is_wanted_elsewhere()))
@@ -337,10 +337,10 @@ impl Leader {
     }
 
     /// Gives back memory that only a busy queue needs.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.waiting.shrink_to_fit();
-        self.questions.rest();
-        self.supply.bodies.rest();
+        self.queries.shrink();
+        self.supply.bodies.shrink();
         if let Some(queue) = self.queue.as_mut().filter(|queue| queue.is_open()) {
             queue.shrink();
             self.takeover.forget_claims();
@@ -362,7 +362,7 @@ impl Leader {
     pub(crate) fn link_down(&mut self, node: NodeId) {
         // The node repeats its requests over the next link; an answer to the old ones would confuse
         // it.
-        self.questions.forget(|process| process.node == node);
+        self.queries.forget(|process| process.node == node);
         self.commands.forget(node);
         self.named.forget(node);
         // A claim stays valid: it says who holds which messages.
@@ -388,7 +388,7 @@ impl Leader {
     /// delivered again (§6.8).
     pub(crate) fn look_for_gone(&mut self, cluster: &ClusterView<'_>) {
         self.waiting.retain(|(from, _)| !cluster.is_gone(*from));
-        self.questions.forget(|process| cluster.is_gone(process));
+        self.queries.forget(|process| cluster.is_gone(process));
         self.detach_browsers(|key| cluster.is_gone(key.process));
         let Some(queue) = &mut self.queue else { return };
         self.departed.look(queue, cluster);
@@ -405,7 +405,7 @@ impl Leader {
 
     /// The turn is over: everything proposed is in entries up to this one.
     pub(crate) fn sealed(&mut self, last: Index) {
-        self.questions.sealed(last);
+        self.queries.sealed(last);
     }
 
     /// Publishes that had been received before (§4.8).
@@ -437,11 +437,11 @@ impl Leader {
         }
         self.supply.settle_bodiless(log);
         self.resume_publishes(log, cluster);
-        self.work_off(log, cluster);
+        self.process_waiting(log, cluster);
         let queue = self.queue.as_mut()?;
         if !queue.is_open() && self.takeover.grace_over(cluster.now, cluster.live, cluster.boots) {
             queue.open();
-            self.work_off(log, cluster);
+            self.process_waiting(log, cluster);
         }
         if self.waits(cluster).is_some() {
             if self.delivers_early(cluster) {
@@ -455,7 +455,7 @@ impl Leader {
         if !std::mem::replace(&mut self.has_served, true) {
             self.unapplied.offsets.insert(0..log.queue_state().next_offset().0);
             // The last consumer may have left during the takeover, or with the old leader's node.
-            self.left_unused |= self.usage.had_consumer();
+            self.is_abandoned |= self.usage.had_consumer();
         }
         // The notes of a standby site's queue follow those of the active site until the takeover.
         if !self.rules.standby {
@@ -463,8 +463,8 @@ impl Leader {
         }
         if let Some(queue) = &mut self.queue {
             let (left, dead) = self.departed.give_back(queue, &self.rules, log, cluster);
-            self.left_unused |= left;
-            self.bury(dead, Reason::DeliveryLimit, log);
+            self.is_abandoned |= left;
+            self.discard(dead, Reason::DeliveryLimit, log);
         }
         if self.rules.standby {
             // The active site alone decides what becomes of messages.
@@ -474,7 +474,7 @@ impl Leader {
             return None;
         }
         self.report_active();
-        self.turn_away(log);
+        self.retire_refused(log);
         self.wake(log, cluster);
         self.expire(self.fresh, log, cluster);
         if self.rules.kind != Kind::Delayed && self.queue.as_ref().is_some_and(Queue::is_behind) {
@@ -485,7 +485,7 @@ impl Leader {
         self.record_recipients(log, cluster);
         let wanted_elsewhere = self.is_wanted_elsewhere();
         if let Some(queue) = &mut self.queue
-            && (queue.has_room() || self.questions.has_gets() || wanted_elsewhere || self.demand.has_subscribers())
+            && (queue.has_room() || self.queries.has_gets() || wanted_elsewhere || self.demand.has_subscribers())
         {
             self.supply.raise_watermark(queue, log, cluster.settings);
         }
@@ -507,7 +507,7 @@ impl Leader {
         self.deliver_to_sites(log, budget);
         self.fresh = u64::MAX;
         self.expire(self.fresh, log, cluster);
-        self.shorten(log);
+        self.enforce_length_limits(log);
         self.resume_publishes(log, cluster);
         self.report_waiting(log, cluster);
         self.answer_due(log);
@@ -520,8 +520,8 @@ impl Leader {
                 .report(&mut self.outboxes, |key| queue.drain(key) && browsers.as_mut().is_none_or(|it| it.drain(key)));
         }
         self.follow_commands(log, cluster);
-        self.moves.retry(cluster.now, cluster.settings);
-        self.moves.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.now, cluster.settings);
+        self.transfers.retry(cluster.now, cluster.settings);
+        self.transfers.fill(&mut self.supply.bodies, budget, log.queue_state(), cluster.now, cluster.settings);
         self.record_mover(log, cluster);
         self.note_usage(log);
         self.key_expiry.run(&self.rules, cluster.wall, log);
@@ -535,7 +535,7 @@ impl Leader {
 
     /// Sends what was kept, now that the node has a lease. Messages that were settled or delivered
     /// elsewhere meanwhile are left out.
-    pub(crate) fn release(&mut self, mut say: impl FnMut(NodeId, ToEntry)) {
+    pub(crate) fn release(&mut self, mut send: impl FnMut(NodeId, ToEntry)) {
         let Some(queue) = &mut self.queue else { return };
         let holds = |queue: &Queue<ConsumerKey>, delivery: &Delivery| {
             queue.holder(delivery.offset.0).is_some_and(|holder| holder.key == delivery.consumer && !holder.leaving)
@@ -551,26 +551,26 @@ impl Leader {
                     is_held
                 }),
                 ToEntry::Got { delivery, .. } if !holds(queue, delivery) => {
-                    self.questions.get(delivery.consumer);
+                    self.queries.get(delivery.consumer);
                     continue;
                 }
                 _ => {}
             }
-            say(to, message);
+            send(to, message);
         }
     }
 
     /// Sends what was gathered for connected nodes; the others will ask again. True if any of it
     /// needs the lease.
-    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, say: impl FnMut(Process, ToEntry)) -> bool {
-        self.outboxes.flush(|process| cluster.linked(process), say)
+    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, send: impl FnMut(Process, ToEntry)) -> bool {
+        self.outboxes.flush(|process| cluster.linked(process), send)
     }
 
     /// The epoch is over for this process. True if the mover has to be told.
     pub(crate) fn end(mut self, budget: &mut Budget) -> bool {
         self.supply.bodies.clear(budget);
         self.scan.iter_mut().for_each(|scan| scan.clear(budget));
-        self.moves.has_begun()
+        self.transfers.has_begun()
     }
 }
 

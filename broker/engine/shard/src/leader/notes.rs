@@ -66,7 +66,7 @@ pub(super) fn propose_return(
 impl Leader {
     /// The mover could not complete these transfers. They may wait for long, so they are noted.
     pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, log: &mut Log<'_>) {
-        let defer = |deferral: Deferral| Some((deferral.offset.0, self.moves.defer(deferral)?));
+        let defer = |deferral: Deferral| Some((deferral.offset.0, self.transfers.defer(deferral)?));
         let deferred: Vec<_> = deferrals.into_iter().filter_map(defer).collect();
         self.note_leaving(deferred, log);
     }
@@ -75,7 +75,7 @@ impl Leader {
     pub(super) fn note_transfers(&self, log: &mut Log<'_>) {
         // An uncommitted entry may have the notes already, and its commit causes another turn.
         if !log.replica.has_uncommitted() {
-            self.note_leaving(self.moves.in_transit(), log);
+            self.note_leaving(self.transfers.in_transit(), log);
         }
     }
 
@@ -108,7 +108,7 @@ impl Leader {
         }
         let Some(notes) = state.notes().filter(|_| !mutation::on(Mutation::ForgetNotes)) else { return };
         for (offset, until) in ranges.iter().flat_map(|range| notes.paused(range.clone())) {
-            queue.rest(offset, Some(until));
+            queue.delay(offset, Some(until));
         }
         if ranges.iter().any(|range| notes.has_moved_back(range.clone())) {
             // All of them move again, because their order is not that of their offsets.
@@ -120,9 +120,9 @@ impl Leader {
                 let offsets = ranges.iter().flat_map(|range| {
                     noted.iter_from(range.start).flatten().take_while(move |offset| *offset < range.end)
                 });
-                leaving.push((reason, offsets.filter(|offset| queue.doom(*offset)).collect()));
+                leaving.push((reason, offsets.filter(|offset| queue.retire(*offset)).collect()));
             }
         }
-        leaving.into_iter().for_each(|(reason, offsets)| self.bury(offsets, reason, log));
+        leaving.into_iter().for_each(|(reason, offsets)| self.discard(offsets, reason, log));
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct QueuedKeys {
 impl QueuedKeys {
     pub(super) fn insert(&mut self, rules: &Rules, offset: u64, annotations: &Annotations) {
         let Some(limits) = rules.deduplicate.filter(|_| rules.releases_keys) else { return };
-        let Some(key) = dedup_keys::own(rules, annotations).map(pack) else { return };
+        let Some(key) = dedup_keys::queue_key(rules, annotations).map(pack) else { return };
         self.by_offset.insert((offset, key));
         self.by_key.insert((key, offset));
         if self.by_offset.len() > limits.values as usize

@@ -6,10 +6,10 @@ use warren_queue::Kind;
 use warren_replication::replica::Replica;
 
 use super::Leader;
-use crate::bodies::{Budget, Taker};
+use crate::bodies::{Budget, Destination};
 use crate::cluster_view::ClusterView;
 use crate::local_queue::Reader;
-use crate::seek::Wanted;
+use crate::seek::ReadTarget;
 use crate::settings::Settings;
 
 impl Leader {
@@ -20,19 +20,19 @@ impl Leader {
         replica: &Replica,
         budget: &mut Budget,
         cluster: &ClusterView<'_>,
-    ) -> Option<(Wanted, usize)> {
+    ) -> Option<(ReadTarget, usize)> {
         let (queue, settings) = (self.queue.as_ref()?, cluster.settings);
         match reader {
             Reader::Intake => Some((self.intake.wanted()?, settings.read_bytes)),
             Reader::Bodies => {
                 let moves_when_due = self.rules.kind == Kind::Delayed || self.rules.dead_letter.is_some();
-                let predict = |taker, limit| match taker {
-                    Taker::Consumers => queue.upcoming(limit),
-                    Taker::Sites => queue.waiting_for_sites().chain(queue.upcoming(limit)).take(limit).collect(),
-                    Taker::Mover => {
+                let predict = |destination, limit| match destination {
+                    Destination::Consumers => queue.upcoming(limit),
+                    Destination::Sites => queue.waiting_for_sites().chain(queue.upcoming(limit)).take(limit).collect(),
+                    Destination::Mover => {
                         let later = queue.by_due_time().take(if moves_when_due { limit } else { 0 });
                         let later = later.filter(|offset| queue.is_ready(*offset));
-                        self.moves.upcoming(limit).into_iter().chain(later).take(limit).collect()
+                        self.transfers.upcoming(limit).into_iter().chain(later).take(limit).collect()
                     }
                 };
                 self.supply.bodies.wanted(predict, replica.log_bytes(), budget, settings)
@@ -48,7 +48,7 @@ impl Leader {
     }
 
     /// The read was started under this request number.
-    pub(crate) fn asked(&mut self, reader: Reader, request: u64, wanted: Wanted) {
+    pub(crate) fn asked(&mut self, reader: Reader, request: u64, wanted: ReadTarget) {
         let seek = match reader {
             Reader::Intake => &mut self.intake.seek,
             Reader::Scan => &mut self.scan.get_or_insert_default().seek,
@@ -68,7 +68,7 @@ impl Leader {
         settings: &Settings,
     ) {
         let Some(queue) = &mut self.queue else { return };
-        self.supply.look_for_bodiless(entries, replica.queue_state());
+        self.supply.find_bodiless(entries, replica.queue_state());
         match reader {
             Reader::Intake => self.intake.read(request, entries, queue, settings.codec),
             Reader::Scan => {

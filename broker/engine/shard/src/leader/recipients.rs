@@ -63,7 +63,7 @@ impl Leader {
         }
         if let Some(queue) = self.queue.as_ref().filter(|queue| queue.head().is_some()) {
             let active = queue.sole_consumer().map(|key| key.process);
-            for process in active.into_iter().chain(self.questions.getters()).collect::<Vec<_>>() {
+            for process in active.into_iter().chain(self.queries.getters()).collect::<Vec<_>>() {
                 self.add_recipient(process, cluster.now);
             }
         }
@@ -72,7 +72,7 @@ impl Leader {
 
     /// Records this process if its mover is about to get messages.
     pub(super) fn record_mover(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
-        if !self.moves.is_idle() {
+        if !self.transfers.is_idle() {
             self.add_recipient(cluster.me, cluster.now);
             self.recipients.set_unordered(false);
             self.write_recipients(log);
@@ -91,10 +91,10 @@ impl Leader {
         let is_single = self.rules.single_active && self.sites.is_empty();
         let keys = if is_single { queue.sole_consumer().into_iter().collect() } else { queue.consumers() };
         let consuming: BTreeSet<Process> = keys.iter().map(|key| key.process).collect();
-        let is_moving = !self.moves.is_idle();
+        let is_moving = !self.transfers.is_idle();
         self.recipients.retain(|process| {
             consuming.contains(process)
-                || self.questions.getters().any(|getter| getter == *process)
+                || self.queries.getters().any(|getter| getter == *process)
                 || is_moving && *process == cluster.me
                 || !queue.held_by(|key| key.process == *process).is_empty()
         });
@@ -130,7 +130,7 @@ impl Leader {
     }
 
     pub(super) fn deliver_early(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
-        self.turn_away(log);
+        self.retire_refused(log);
         self.write_recipients(log);
         let may_send = self.may_send(log.queue_state());
         let Some(queue) = &mut self.queue else { return };

@@ -10,7 +10,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::Offset;
 
 use super::{Leader, Log, weight};
-use crate::bodies::{Budget, Taker};
+use crate::bodies::{Budget, Destination};
 use crate::cluster_view::ClusterView;
 use crate::step::SiteStatus;
 
@@ -105,7 +105,7 @@ impl Leader {
         let floor = log.queue_state().live().first().map_or(log.queue_state().next_offset(), Offset);
         for site in 0..self.sites.len() as u32 {
             while let Some(offset) = queue.deliverable_to(site) {
-                let Some(message) = self.supply.bodies.take(offset, Taker::Sites, budget) else { break };
+                let Some(message) = self.supply.bodies.take(offset, Destination::Sites, budget) else { break };
                 let offset = Offset(offset);
                 let count = log.queue_state().count(offset);
                 let Some(given) = queue.deliver_to(site, weight(&message), count) else { return };

@@ -48,7 +48,7 @@ impl Retries {
             return;
         }
         if let Some(retry) = rules.retry {
-            queue.rest(offset.0, Some(now.saturating_add(retry.pause(count))));
+            queue.delay(offset.0, Some(now.saturating_add(retry.pause(count))));
         }
     }
 }
@@ -57,11 +57,11 @@ impl Leader {
     /// Makes messages ready whose rest is over. Those of a delay queue move on to their exchange.
     pub(super) fn wake(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
         let Some(queue) = &mut self.queue else { return };
-        let Some(next) = queue.next_wake() else { return };
+        let Some(next) = queue.next_delay_end() else { return };
         let now = cluster.wall.max(log.queue_state().time());
         if next <= now {
-            let awake = queue.wake(now);
-            self.are_due(awake, now, log);
+            let ended = queue.end_delays(now);
+            self.forward_due(ended, now, log);
         }
     }
 }

@@ -44,7 +44,7 @@ impl Leader {
         if self.rules.standby {
             // Clients could not use the queue, and those that had it were sent away.
             self.usage.reset(log.clock.now);
-            self.left_unused = false;
+            self.is_abandoned = false;
             self.limits.exempt_all(rules, log);
         } else if self.rules.expires != rules.expires {
             self.usage.touch(log.clock.now);
@@ -61,20 +61,20 @@ impl Leader {
         }
         self.rules = Arc::clone(rules);
         self.traces.turn_on(rules.traced);
-        self.moves.has_origins = rules.format_3;
+        self.transfers.has_origins = rules.format_3;
         if let Some(queue) = &mut self.queue {
             queue.adopt(rules);
         }
         self.intake.adopt(Arc::clone(rules), self.queue.as_mut(), log.queue_state());
         if rules.dead_letter.is_none() {
-            for (reason, offsets) in self.moves.give_up() {
+            for (reason, offsets) in self.transfers.give_up() {
                 self.drop_all(offsets, reason, log);
             }
         }
     }
 
     /// Whether messages go to an exchange for this reason.
-    fn moves_on(&self, reason: Reason) -> bool {
+    fn goes_to_exchange(&self, reason: Reason) -> bool {
         reason == Reason::Due || reason.is_death() && self.rules.dead_letter.is_some()
     }
 
@@ -89,7 +89,7 @@ impl Leader {
     pub(super) fn drop_all(&mut self, mut offsets: RangeSet, reason: Reason, log: &mut Log<'_>) {
         if let Some(queue) = self.queue.as_ref().filter(|queue| queue.has_watched()) {
             let watched = queue.take_watched(&mut offsets);
-            self.moves.add(reason, watched.iter().flatten());
+            self.transfers.add(reason, watched.iter().flatten());
         }
         self.count_dropped(reason, offsets.len());
         let (ranges, reason): (Vec<_>, _) = (offsets.iter().collect(), settle_reason(reason));
@@ -99,22 +99,23 @@ impl Leader {
 
     /// Moves these messages to their exchange if there is one for this reason, and drops them
     /// otherwise, after notices to publishers who want them. They have already left the queue.
-    pub(super) fn bury(&mut self, mut offsets: Vec<u64>, reason: Reason, log: &mut Log<'_>) {
+    pub(super) fn discard(&mut self, mut offsets: Vec<u64>, reason: Reason, log: &mut Log<'_>) {
         if offsets.is_empty() {
             return;
         }
-        let moves_on = self.moves_on(reason);
-        if let Some(queue) = self.queue.as_ref().filter(|queue| !moves_on && queue.has_watched()) {
-            self.moves.add(reason, offsets.extract_if(.., |offset| queue.is_watched(*offset)));
+        let goes_to_exchange = self.goes_to_exchange(reason);
+        if let Some(queue) = self.queue.as_ref().filter(|queue| !goes_to_exchange && queue.has_watched()) {
+            self.transfers.add(reason, offsets.extract_if(.., |offset| queue.is_watched(*offset)));
         }
-        let event = if moves_on { TraceEvent::MovesOn(reason) } else { TraceEvent::Leaves(settle_reason(reason)) };
+        let event =
+            if goes_to_exchange { TraceEvent::MovesOn(reason) } else { TraceEvent::Leaves(settle_reason(reason)) };
         self.traces.all(offsets.iter().copied().map(Offset).map(only), &event);
-        if moves_on {
+        if goes_to_exchange {
             if mutation::on(Mutation::SettleBeforeArrival) {
                 let offsets = offsets.iter().copied().map(Offset).collect();
                 log.propose(Proposal::Settle { offsets, reason: SettleReason::DeadLettered });
             }
-            self.moves.add(reason, offsets);
+            self.transfers.add(reason, offsets);
         } else if !offsets.is_empty() {
             self.count_dropped(reason, offsets.len() as u64);
             self.totals.acked += if reason == Reason::Acknowledged { offsets.len() as u64 } else { 0 };
@@ -126,7 +127,7 @@ impl Leader {
 
     /// An entry node has settled or returned messages that the mover gets for that, or that are
     /// dead. It and any other holder are told once the messages are settled.
-    pub(super) fn kill(&mut self, from: Process, offsets: &[Offset], reason: Reason, log: &mut Log<'_>) {
+    pub(super) fn retire_for_client(&mut self, from: Process, offsets: &[Offset], reason: Reason, log: &mut Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
         let mut dead = Vec::with_capacity(offsets.len());
         for offset in offsets {
@@ -135,17 +136,17 @@ impl Leader {
                 continue;
             }
             let holder = queue.holder(offset.0).map(|holder| holder.key.process);
-            if queue.doom(offset.0) {
+            if queue.retire(offset.0) {
                 dead.push(offset.0);
             }
-            let askers = self.askers.entry(offset.0).or_default();
+            let settle_waiters = self.settle_waiters.entry(offset.0).or_default();
             for process in holder.into_iter().chain([from]) {
-                if !askers.contains(&process) {
-                    askers.push(process);
+                if !settle_waiters.contains(&process) {
+                    settle_waiters.push(process);
                 }
             }
         }
-        self.bury(dead, reason, log);
+        self.discard(dead, reason, log);
     }
 
     /// Removes expired messages, wherever they are in the queue. Those from `fresh` on are spared
@@ -158,12 +159,12 @@ impl Leader {
         if next <= now {
             let due = queue.take_due(now, fresh);
             let delayed = self.rules.kind == Kind::Delayed;
-            self.bury(due, if delayed { Reason::Due } else { Reason::Expired }, log);
+            self.discard(due, if delayed { Reason::Due } else { Reason::Expired }, log);
         }
     }
 
     /// Drops messages from the head of the queue while it exceeds its length limits.
-    pub(super) fn shorten(&mut self, log: &mut Log<'_>) {
+    pub(super) fn enforce_length_limits(&mut self, log: &mut Log<'_>) {
         if self.rules.max_length.is_none() && self.rules.max_bytes.is_none() {
             return;
         }
@@ -181,7 +182,7 @@ impl Leader {
             (ready + unacked, queue.body_bytes() + unacked * queue.mean_body_size())
         });
         let excess = queue.take_excess(max_length, max_bytes);
-        self.bury(excess, Reason::MaxLength, log);
+        self.discard(excess, Reason::MaxLength, log);
     }
 
     /// Has publishers told whose messages are still here after the time that they gave.
@@ -189,7 +190,7 @@ impl Leader {
         let Some(queue) = &mut self.queue else { return };
         let now = cluster.wall.max(log.queue_state().time());
         if queue.next_check().is_some_and(|next| next <= now) {
-            self.moves.add(Reason::Waiting, queue.take_checks(now));
+            self.transfers.add(Reason::Waiting, queue.take_checks(now));
         }
     }
 
@@ -197,11 +198,11 @@ impl Leader {
     pub(crate) fn transferred(&mut self, offsets: Vec<Offset>, log: &mut Log<'_>) {
         let mut settled: BTreeMap<SettleReason, Vec<Offset>> = BTreeMap::new();
         for offset in offsets {
-            let Some(reason) = self.moves.arrived(offset.0).filter(|reason| *reason != Reason::Waiting) else {
+            let Some(reason) = self.transfers.arrived(offset.0).filter(|reason| *reason != Reason::Waiting) else {
                 continue;
             };
             self.totals.acked += u64::from(reason == Reason::Acknowledged);
-            let reason = if self.moves_on(reason) { SettleReason::DeadLettered } else { settle_reason(reason) };
+            let reason = if self.goes_to_exchange(reason) { SettleReason::DeadLettered } else { settle_reason(reason) };
             settled.entry(reason).or_default().push(offset);
         }
         for (reason, offsets) in settled {

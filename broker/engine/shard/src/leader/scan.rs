@@ -12,7 +12,7 @@ use crate::allowance::Allowance;
 use crate::bodies::{Bodies, Budget};
 use crate::cluster_view::ClusterView;
 use crate::pages::{Page, Pages};
-use crate::seek::{Seek, Wanted};
+use crate::seek::{ReadTarget, Seek};
 use crate::settings::Settings;
 
 /// The result of looking for a message.
@@ -78,13 +78,17 @@ impl Scan {
     }
 
     /// The part of the log to read next, if any.
-    pub(super) fn wanted(&mut self) -> Option<Wanted> {
+    pub(super) fn wanted(&mut self) -> Option<ReadTarget> {
         if self.seek.is_reading() {
             return None;
         }
         self.seek.next().or_else(|| {
             let offset = self.missing.take().or(self.postponed.take())?;
-            Some(self.pages.entry_after(offset).map_or(Wanted::Offset(offset), |index| Wanted::Index(index, offset)))
+            Some(
+                self.pages
+                    .entry_after(offset)
+                    .map_or(ReadTarget::Offset(offset), |index| ReadTarget::Index(index, offset)),
+            )
         })
     }
 

@@ -17,7 +17,7 @@ use crate::dedup_keys;
 use crate::schedule::StoredCommand;
 
 /// Ids of messages that have left are not looked for while there are fewer than this.
-const FEW: usize = 1_024;
+const MIN_CLEANUP: usize = 1_024;
 
 /// A hash of 128 bits. With so many, two ids never share one, so that a message need not be read to
 /// be found.
@@ -43,7 +43,7 @@ pub(super) struct Schedule {
     /// before that is committed.
     moving: FxHashMap<u64, u64>,
     /// What is still to be settled: messages that were cancelled, and commands that are done with.
-    over: BTreeSet<u64>,
+    finished: BTreeSet<u64>,
 }
 
 fn id_of(id: &[u8]) -> Id {
@@ -61,7 +61,7 @@ impl Schedule {
         envelope: &Envelope,
     ) -> bool {
         if let Some(taken) = StoredCommand::read(message) {
-            self.obey(queue, time, offset, &taken);
+            self.apply(queue, time, offset, &taken);
             return true;
         }
         if let Some(id) = envelope.id.as_ref().filter(|id| !id.is_empty()) {
@@ -71,105 +71,105 @@ impl Schedule {
     }
 
     /// Does what a committed command says.
-    fn obey(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, command: u64, taken: &StoredCommand) {
+    fn apply(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, command: u64, taken: &StoredCommand) {
         for &target in &taken.targets {
             match taken.command {
                 ScheduleCommand::Cancel => {
                     if queue.contains(target) {
                         queue.settle(target);
-                        self.over.insert(target);
+                        self.finished.insert(target);
                     }
                 }
                 ScheduleCommand::Move(delay) => {
                     let is_latest = self.moving.get(&target).is_none_or(|latest| *latest == command);
                     let due = time.saturating_add(delay.into());
-                    if queue.rest(target, is_latest.then_some(due)) {
+                    if queue.delay(target, is_latest.then_some(due)) {
                         if is_latest {
                             self.moving.remove(&target);
                         }
                         let before = self.moved.insert(target, Moved { command, due });
                         *self.commands.entry(command).or_default() += 1;
-                        self.let_go(before);
+                        self.release_command(before);
                     }
                 }
             }
         }
         if !self.commands.contains_key(&command) {
-            self.over.insert(command);
+            self.finished.insert(command);
         }
     }
 
     /// A message needs its command no more.
-    fn let_go(&mut self, moved: Option<Moved>) {
+    fn release_command(&mut self, moved: Option<Moved>) {
         let Some(Moved { command, .. }) = moved else { return };
         let Some(needed) = self.commands.get_mut(&command) else { return };
         *needed -= 1;
         if *needed == 0 {
             self.commands.remove(&command);
-            self.over.insert(command);
+            self.finished.insert(command);
         }
     }
 
     /// A message or a command has left the log permanently. `live` are those that remain.
     pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
-        if self.ids.len() > FEW && self.ids.len() as u64 > live.len() * 2 {
+        if self.ids.len() > MIN_CLEANUP && self.ids.len() as u64 > live.len() * 2 {
             match live.is_empty() {
                 true => self.ids = PackedSet::default(),
                 false => self.ids.sweep(&mut self.swept_to, |(_, offset)| live.contains(offset)),
             }
         }
-        if self.moved.is_empty() && self.moving.is_empty() && self.over.is_empty() {
+        if self.moved.is_empty() && self.moving.is_empty() && self.finished.is_empty() {
             return;
         }
         let moved = self.moved.remove(&offset);
         self.moving.remove(&offset);
-        self.let_go(moved);
-        self.over.remove(&offset);
+        self.release_command(moved);
+        self.finished.remove(&offset);
     }
 
     /// Takes what is to be settled now, ascending.
-    pub(super) fn take_over(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.over).into_iter().collect()
+    pub(super) fn take_finished(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.finished).into_iter().collect()
     }
 
     /// The messages that wait under this id, ascending.
     pub(super) fn waiting(&self, queue: &Queue<ConsumerKey>, id: &[u8]) -> Vec<u64> {
         let id = id_of(id);
         let all = self.ids.iter_from((id, 0)).map_while(|(found, offset)| (found == id).then_some(offset));
-        all.filter(|offset| queue.is_ready(*offset) || queue.is_resting(*offset)).collect()
+        all.filter(|offset| queue.is_ready(*offset) || queue.is_delayed(*offset)).collect()
     }
 
     /// These messages are going to be moved by a command that is on its way into the log. Until then
     /// they stay.
     pub(super) fn moving(&mut self, queue: &mut Queue<ConsumerKey>, targets: &[u64], command: u64) {
         for &target in targets {
-            queue.rest(target, None);
+            queue.delay(target, None);
             self.moving.insert(target, command);
         }
     }
 
     /// Of messages whose rest seems to be over, those that are due. A message that was moved more than
     /// once may have got up too early, and rests again.
-    pub(super) fn due(&self, queue: &mut Queue<ConsumerKey>, awake: Vec<u64>, now: u64) -> Vec<u64> {
-        let mut due = awake;
+    pub(super) fn due(&self, queue: &mut Queue<ConsumerKey>, ended: Vec<u64>, now: u64) -> Vec<u64> {
+        let mut due = ended;
         due.retain(|offset| {
             let later = match self.moved.get(offset) {
                 _ if self.moving.contains_key(offset) => Some(None),
                 Some(moved) if moved.due > now => Some(Some(moved.due)),
                 _ => None,
             };
-            later.is_none_or(|until| !queue.rest(*offset, until))
+            later.is_none_or(|until| !queue.delay(*offset, until))
         });
         due
     }
 
     /// The first messages in this order that are due after this time and offset, at most so many.
-    pub(super) fn after(&self, queue: &Queue<ConsumerKey>, after: (u64, u64), most: usize) -> Vec<(u64, u64)> {
-        let mut found = queue.due_after(after, most);
+    pub(super) fn after(&self, queue: &Queue<ConsumerKey>, after: (u64, u64), limit: usize) -> Vec<(u64, u64)> {
+        let mut found = queue.due_after(after, limit);
         let moved = self.moved.iter().map(|(offset, moved)| (moved.due, *offset));
-        found.extend(moved.filter(|place| *place > after && queue.is_resting(place.1)));
+        found.extend(moved.filter(|place| *place > after && queue.is_delayed(place.1)));
         found.sort_unstable();
-        found.truncate(most);
+        found.truncate(limit);
         found
     }
 }

@@ -14,8 +14,8 @@ use crate::settings::Settings;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Senders {
     /// When each publisher's session was last heard of. A new leader counts from its own beginning.
-    heard: BTreeMap<RemoteQueue, Moment>,
-    looked: Option<Moment>,
+    last_seen: BTreeMap<RemoteQueue, Moment>,
+    last_check: Option<Moment>,
 }
 
 impl Senders {
@@ -34,7 +34,7 @@ impl Senders {
                 continue;
             }
             if queue.is_session() {
-                self.heard.insert(*queue, log.clock.now);
+                self.last_seen.insert(*queue, log.clock.now);
             } else if log.queue_state().sessions().origin(queue).is_none() {
                 // The queue there may have been deleted and made again under the same name.
                 let outdated: Vec<RemoteQueue> = log.queue_state().sessions().outdated(queue).copied().collect();
@@ -48,22 +48,22 @@ impl Senders {
 
     /// Ends publishers' sessions that have been silent for long, and the oldest if there are too many.
     pub(crate) fn end_silent(&mut self, log: &mut Log<'_>, settings: &Settings) {
-        let (now, linger, most) = (log.clock.now, settings.session_linger, settings.publisher_sessions);
-        if self.looked.is_none_or(|at| now.micros_since(at) >= linger / 16) {
-            self.looked = Some(now);
+        let (now, linger, max) = (log.clock.now, settings.session_linger, settings.publisher_sessions);
+        if self.last_check.is_none_or(|at| now.micros_since(at) >= linger / 16) {
+            self.last_check = Some(now);
             for inherited in log.queue_state().sessions().origins().filter(|queue| queue.is_session()) {
-                self.heard.entry(*inherited).or_insert(now);
+                self.last_seen.entry(*inherited).or_insert(now);
             }
-        } else if self.heard.len() <= most + most / 4 {
+        } else if self.last_seen.len() <= max + max / 4 {
             return;
         }
-        let mut by_age: Vec<(Moment, RemoteQueue)> = self.heard.iter().map(|(queue, at)| (*at, *queue)).collect();
+        let mut by_age: Vec<(Moment, RemoteQueue)> = self.last_seen.iter().map(|(queue, at)| (*at, *queue)).collect();
         by_age.sort_unstable();
         for (at, queue) in by_age {
-            if self.heard.len() <= most && now.micros_since(at) < linger {
+            if self.last_seen.len() <= max && now.micros_since(at) < linger {
                 break;
             }
-            self.heard.remove(&queue);
+            self.last_seen.remove(&queue);
             log.propose(Proposal::EndOrigin(queue));
         }
     }

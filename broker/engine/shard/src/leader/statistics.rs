@@ -11,7 +11,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Moment, Offset};
 
 use crate::bodies::Bodies;
-use crate::seek::{Seek, Wanted};
+use crate::seek::{ReadTarget, Seek};
 
 /// The log is read at most this often, in microseconds.
 const INTERVAL: u64 = 1_000_000;
@@ -44,11 +44,11 @@ impl Statistics {
     }
 
     /// The part of the log to read now, if any.
-    pub(super) fn wanted(&mut self, queue: &Queue<ConsumerKey>, bodies: &Bodies, now: Moment) -> Option<Wanted> {
+    pub(super) fn wanted(&mut self, queue: &Queue<ConsumerKey>, bodies: &Bodies, now: Moment) -> Option<ReadTarget> {
         self.seek.next().or_else(|| {
             let (offset, _) = self.missing(queue, bodies).filter(|(_, not_before)| *not_before <= now)?;
             self.not_before = now.plus_micros(INTERVAL);
-            Some(Wanted::Offset(offset))
+            Some(ReadTarget::Offset(offset))
         })
     }
 
@@ -87,8 +87,8 @@ fn mean_beyond(sample: &[(u64, u32)], log_bytes: u64, queue: &Queue<ConsumerKey>
     // The size of the remaining log says more than the sample does, unless most of it is settled.
     let is_dense = (unweighed.len() - unweighed.len_below(end)) * 2 > next.saturating_sub(end);
     match replica.parts(Offset(end)).find(|(first, ..)| (end..next).contains(&first.0)) {
-        Some((first, rest, _)) if is_dense => {
-            (rest / (next - first.0) + bytes / sampled).saturating_sub(log_bytes / sampled)
+        Some((first, remaining, _)) if is_dense => {
+            (remaining / (next - first.0) + bytes / sampled).saturating_sub(log_bytes / sampled)
         }
         _ => bytes / sampled,
     }

@@ -16,7 +16,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::Offset;
 
 use super::Log;
-use crate::bodies::{Bodies, Budget, Taker};
+use crate::bodies::{Bodies, Budget, Destination};
 use crate::settings::Settings;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ impl Supply {
 
     /// Looks for live messages without a body. They were settled by a leader that an unclean
     /// election has left behind, and then removed from the log here by compaction (§6.3).
-    pub(super) fn look_for_bodiless(&mut self, entries: &[Bytes], queue_state: &QueueState) {
+    pub(super) fn find_bodiless(&mut self, entries: &[Bytes], queue_state: &QueueState) {
         for gone in entries.iter().filter_map(|entry| record::gone(entry).ok()).flatten() {
             let live = queue_state.live().iter_from(gone.start).take_while(|range| range.start < gone.end);
             self.bodiless.extend(live.map(|range| range.start..range.end.min(gone.end)));
@@ -79,6 +79,6 @@ impl Supply {
     /// there.
     pub(super) fn next(&mut self, queue: &Queue<ConsumerKey>, budget: &mut Budget) -> Option<(Offset, Message)> {
         let offset = queue.deliverable()?;
-        Some((Offset(offset), self.bodies.take(offset, Taker::Consumers, budget)?))
+        Some((Offset(offset), self.bodies.take(offset, Destination::Consumers, budget)?))
     }
 }

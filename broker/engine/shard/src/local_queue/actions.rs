@@ -14,24 +14,24 @@ use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest,
 use crate::stream::Stream;
 
 /// A list of actions with more room than this is not kept for reuse.
-const KEPT: usize = 256;
+const MAX_REUSED_ACTIONS: usize = 256;
 
 impl LocalQueue {
     /// Carries out the replica's actions, and those that follow from them.
-    pub(crate) fn absorb(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn run_actions(&mut self, turn: &mut Turn<'_>) {
         while !turn.actions.is_empty() {
             let mut actions = std::mem::take(turn.actions);
             for action in actions.drain(..) {
-                self.act(action, turn);
+                self.run_action(action, turn);
             }
             // Every step fills such a list, so its memory is reused.
-            if turn.actions.is_empty() && actions.capacity() <= KEPT {
+            if turn.actions.is_empty() && actions.capacity() <= MAX_REUSED_ACTIONS {
                 *turn.actions = actions;
             }
         }
     }
 
-    fn act(&mut self, action: Action, turn: &mut Turn<'_>) {
+    fn run_action(&mut self, action: Action, turn: &mut Turn<'_>) {
         let Some(copy) = &mut self.copy else { return };
         match action {
             Action::Write(write) => {
@@ -44,9 +44,9 @@ impl LocalQueue {
             }
             Action::Read { reader, first, max_bytes } => {
                 let read =
-                    turn.reads.ask((self.queue, copy.life, &copy.replica), Reader::Replica(reader), first, max_bytes);
+                    turn.reads.start((self.queue, copy.life, &copy.replica), Reader::Replica(reader), first, max_bytes);
                 if reader == turn.cluster.me.node {
-                    turn.effects.reads.extend(turn.reads.in_turn(read));
+                    turn.effects.reads.extend(turn.reads.start_background(read));
                 } else {
                     let mut mirrors = copy.replica.mirrors(turn.cluster.now).into_iter();
                     let mirror =
@@ -122,7 +122,7 @@ impl LocalQueue {
     }
 
     /// Sends the leader's messages to entry nodes. Those for this node are handled immediately.
-    pub(super) fn hand_out(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn send_to_entry_nodes(&mut self, turn: &mut Turn<'_>) {
         let Some(leading) = &mut self.leading else { return };
         let (epoch, released) = (leading.epoch(), leading.is_released());
         let me = turn.cluster.me;
@@ -130,7 +130,7 @@ impl LocalQueue {
         let mut kept = Vec::new();
         let messages = &mut turn.effects.messages;
         let (queue, count) = (self.queue, self.rules.partition.count);
-        let say = |to: Process, mut message| {
+        let send = |to: Process, mut message| {
             if let ToEntry::Refused { partitions, .. } = &mut message {
                 *partitions = count;
             }
@@ -143,7 +143,7 @@ impl LocalQueue {
                 messages.push((to.node, queue, QueueMessage::ToEntry(epoch, message)));
             }
         };
-        let leased = leading.flush(&turn.cluster, say);
+        let leased = leading.flush(&turn.cluster, send);
         turn.effects.leased |= leased && !released;
         for (to, message) in kept {
             self.hold_back(to, message);
@@ -156,15 +156,15 @@ impl LocalQueue {
     }
 
     /// Passes messages that move to an exchange on to the mover.
-    pub(super) fn move_on(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn send_transfers(&mut self, turn: &mut Turn<'_>) {
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let may_move = leader.may_move(turn.cluster.me, copy.replica.queue_state());
-        let mut moving = if may_move { leader.moves.take() } else { Vec::new() };
+        let mut moving = if may_move { leader.transfers.take() } else { Vec::new() };
         for transfer in &mut moving {
             let (state, codec) = (copy.replica.queue_state(), turn.cluster.settings.codec);
             leader.annotations.apply(transfer.offset, &mut transfer.message, state, codec);
         }
-        let (epoch, unblocked) = (leader.epoch, leader.moves.take_unblocked());
+        let (epoch, unblocked) = (leader.epoch, leader.transfers.take_unblocked());
         turn.effects.transfers.extend(unblocked.into_iter().map(|target| (self.queue, Transfers::Unblocked(target))));
         if !moving.is_empty() {
             turn.effects.transfers.push((self.queue, Transfers::Move(epoch, moving)));

@@ -9,7 +9,7 @@ use warren_replication::types::NodeId;
 
 use super::leading::Leading;
 use super::{LocalQueue, Turn};
-use crate::handover::{Asks, Handover};
+use crate::handover::{Handover, HandoverRequest};
 use crate::leader::Log;
 use crate::step::{CatalogRequest, QueueInfo, Transfers};
 
@@ -103,8 +103,8 @@ impl LocalQueue {
             _ => true,
         };
         let request = match handover.step(turn.cluster.now, free, &copy.replica, turn.cluster.settings) {
-            Some(Asks::Election(to)) => CatalogRequest::HandOver { from: Arc::clone(assignment), to },
-            Some(Asks::ToGoOn) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
+            Some(HandoverRequest::Election(to)) => CatalogRequest::HandOver { from: Arc::clone(assignment), to },
+            Some(HandoverRequest::KeepLeading) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
             None => return,
         };
         if let Some(Leading::Queue(leader)) = &mut self.leading {

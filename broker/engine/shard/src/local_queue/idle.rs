@@ -8,7 +8,7 @@ use crate::sleeper::Sleeper;
 
 /// When a queue has to hear that a node is lost. Waking all of them would delay those that fail over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Concern {
+pub(crate) enum Notify {
     Now,
     /// When it wakes. It does not lead, or no other node lacks an entry or has a client of it. Holds the
     /// node whose link has broken meanwhile.
@@ -17,24 +17,24 @@ pub(crate) enum Concern {
 
 impl LocalQueue {
     /// The queue has fallen quiet, and gives back the memory that it needed for its work.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         if let Some(copy) = &mut self.copy {
             copy.replica.rest();
         }
         if let Some(leader) = self.leader_mut() {
-            leader.rest();
+            leader.shrink();
         }
     }
 
     /// The queue has stayed quiet. Its parts sleep until they are used.
     pub(crate) fn sleep(&mut self, me: Process, now: Moment) {
-        let unconcerned = match (&self.leading, &self.copy) {
+        let may_sleep_through = match (&self.leading, &self.copy) {
             (Some(Leading::Queue(leader)), Some(copy)) => {
                 leader.serves_only(me) && copy.replica.mirrors(now).iter().all(|mirror| mirror.in_sync)
             }
             (leading, _) => leading.is_none(),
         };
-        self.concern = if unconcerned { Concern::Later(None) } else { Concern::Now };
+        self.notify = if may_sleep_through { Notify::Later(None) } else { Notify::Now };
         self.used = None;
         self.client.iter_mut().for_each(Sleeper::sleep);
         match &mut self.copy {
@@ -50,28 +50,28 @@ impl LocalQueue {
 
     /// Keeps the news of a broken link for later, if it can wait. That of a second one cannot.
     pub(crate) fn sleeps_through(&mut self, node: NodeId) -> bool {
-        let waits = self.concern == Concern::Later(None);
+        let waits = self.notify == Notify::Later(None);
         if waits {
-            self.concern = Concern::Later(Some(node));
+            self.notify = Notify::Later(Some(node));
         }
         waits
     }
 
     /// Hears what it has slept through. This comes before any other input.
     pub(crate) fn wake(&mut self, turn: &mut Turn<'_>) {
-        if let Concern::Later(Some(node)) = std::mem::replace(&mut self.concern, Concern::Now) {
+        if let Notify::Later(Some(node)) = std::mem::replace(&mut self.notify, Notify::Now) {
             self.link_down(node, turn);
         }
     }
 
     /// The parts that were woken only to be read go back to sleep.
-    pub(crate) fn sleep_on(&mut self) {
-        self.figures.iter_mut().for_each(Sleeper::sleep_on);
+    pub(crate) fn sleep_if_unchanged(&mut self) {
+        self.summary.iter_mut().for_each(Sleeper::sleep_if_unchanged);
         if let Some(copy) = &mut self.copy {
-            copy.replica.sleep_on();
+            copy.replica.sleep_if_unchanged();
         }
         if let Some(Leading::Queue(leader)) = &mut self.leading {
-            leader.sleep_on();
+            leader.sleep_if_unchanged();
         }
     }
 

@@ -64,18 +64,18 @@ impl Leading {
     }
 
     /// Sends what was held back, now that there is a lease.
-    pub(crate) fn release(&mut self, say: impl FnMut(NodeId, ToEntry)) {
+    pub(crate) fn release(&mut self, send: impl FnMut(NodeId, ToEntry)) {
         match self {
-            Self::Queue(leader) => leader.release(say),
-            Self::Stream(stream) => stream.release(say),
+            Self::Queue(leader) => leader.release(send),
+            Self::Stream(stream) => stream.release(send),
         }
     }
 
     /// Sends what was gathered for connected entry nodes. True if any of it needs the lease.
-    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, say: impl FnMut(Process, ToEntry)) -> bool {
+    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, send: impl FnMut(Process, ToEntry)) -> bool {
         match self {
-            Self::Queue(leader) => leader.flush(cluster, say),
-            Self::Stream(stream) => stream.flush(cluster, say),
+            Self::Queue(leader) => leader.flush(cluster, send),
+            Self::Stream(stream) => stream.flush(cluster, send),
         }
     }
 
@@ -110,7 +110,7 @@ impl Leading {
         log: &mut Log<'_>,
         cluster: &ClusterView<'_>,
     ) {
-        if matches!(message, ToLeader::Block(_)) && !matches!(self, Self::Queue(leader) if leader.stores_unread()) {
+        if matches!(message, ToLeader::Block(_)) && !matches!(self, Self::Queue(leader) if leader.accepts_blocks()) {
             message = message.unpacked();
         }
         // Entry nodes send bare messages until all nodes can read envelopes.

@@ -6,7 +6,7 @@
 
 mod actions;
 mod assignment;
-mod counting;
+mod counters;
 mod damage;
 mod idle;
 mod leading;
@@ -33,16 +33,16 @@ use crate::handover::Handover;
 use crate::leader::{Leader, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
-use crate::status::Figures;
+use crate::status::Summary;
 use crate::step::{AlarmKind, Deferral, Discard, Effects, Local, ToChannel};
 use crate::stream::Stream;
-pub(crate) use idle::Concern;
+pub(crate) use idle::Notify;
 use leading::Leading;
 pub(crate) use reads::{Reader, Reads};
 
 /// The node's copy of the queue.
 #[derive(Debug)]
-pub(crate) struct Copy {
+pub(crate) struct LocalReplica {
     pub(crate) replica: Sleeper<Replica>,
     /// Counts the copies that this process has had of the queue, so that writes of a dropped copy
     /// do not count for the next.
@@ -72,7 +72,7 @@ pub(crate) struct LocalQueue {
     generation: u32,
     auto_delete: bool,
     rules: Arc<Rules>,
-    copy: Option<Box<Copy>>,
+    copy: Option<Box<LocalReplica>>,
     lives: u32,
     /// Set while the copy is only retained after a move (§6.6).
     retained_until: Option<Moment>,
@@ -98,14 +98,14 @@ pub(crate) struct LocalQueue {
     /// It is on the list of queues that get ticks.
     pub(crate) ticking: bool,
     /// The time that its alarm is set to.
-    pub(crate) alarm: Option<Moment>,
+    pub(crate) timer: Option<Moment>,
     /// It is on the list of queues whose next log entry is gathering.
     pub(crate) gathering: bool,
     /// Its last turn, while it is on the list of queues that are awake.
     pub(crate) used: Option<Moment>,
     /// For its status while it sleeps.
-    pub(crate) figures: Option<Sleeper<Figures>>,
-    pub(crate) concern: Concern,
+    pub(crate) summary: Option<Sleeper<Summary>>,
+    pub(crate) notify: Notify,
 }
 
 impl LocalQueue {
@@ -130,17 +130,17 @@ impl LocalQueue {
             early_bytes: 0,
             touched: false,
             ticking: false,
-            alarm: None,
+            timer: None,
             gathering: false,
             used: None,
-            figures: None,
-            concern: Concern::Now,
+            summary: None,
+            notify: Notify::Now,
         }
     }
 
     pub(crate) fn recovered(&mut self, replica: Replica) {
         self.lives += 1;
-        self.copy = Some(Box::new(Copy {
+        self.copy = Some(Box::new(LocalReplica {
             replica: Sleeper::new(replica),
             life: self.lives,
             written: 0,
@@ -149,11 +149,11 @@ impl LocalQueue {
         }));
     }
 
-    pub(crate) fn copy(&self) -> Option<&Copy> {
+    pub(crate) fn copy(&self) -> Option<&LocalReplica> {
         self.copy.as_deref()
     }
 
-    pub(crate) fn copy_mut(&mut self) -> Option<&mut Copy> {
+    pub(crate) fn copy_mut(&mut self) -> Option<&mut LocalReplica> {
         self.copy.as_deref_mut()
     }
 
@@ -209,10 +209,10 @@ impl LocalQueue {
         self.client.as_deref()
     }
 
-    /// Takes back a reply that must not be sent without a lease. See [`QueueClient::unsay`].
+    /// Takes back a reply that must not be sent without a lease. See [`QueueClient::withdraw_reply`].
     pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
         let is_remote = self.attached.is_some_and(|(_, leader)| leader != me);
-        self.client_mut().is_some_and(|client| client.unsay(reply, is_remote))
+        self.client_mut().is_some_and(|client| client.withdraw_reply(reply, is_remote))
     }
 
     pub(crate) fn client_mut(&mut self) -> Option<&mut QueueClient> {
@@ -253,7 +253,7 @@ impl LocalQueue {
     pub(crate) fn step(&mut self, event: Event, turn: &mut Turn<'_>) {
         if let Some(copy) = &mut self.copy {
             copy.replica.step(turn.cluster.clock(), event, turn.actions);
-            self.absorb(turn);
+            self.run_actions(turn);
         }
     }
 
@@ -272,7 +272,7 @@ impl LocalQueue {
         match &mut self.client {
             Some(client) => client.attach(node, turn.cluster.now, turn.cluster.settings),
             // The leader waits for an empty claim, too.
-            None => self.say_to_leader(ToLeader::Claim { node, consumers: Vec::new(), held: Vec::new() }, turn),
+            None => self.send_to_leader(ToLeader::Claim { node, consumers: Vec::new(), held: Vec::new() }, turn),
         }
     }
 
@@ -280,7 +280,7 @@ impl LocalQueue {
         self.leading.as_ref().is_some_and(|leading| leading.epoch() == epoch)
     }
 
-    fn say_to_leader(&mut self, message: ToLeader, turn: &mut Turn<'_>) {
+    fn send_to_leader(&mut self, message: ToLeader, turn: &mut Turn<'_>) {
         let Some((epoch, process)) = self.attached else { return };
         if process == turn.cluster.me {
             self.leader_message(process, message, turn);
@@ -299,7 +299,7 @@ impl LocalQueue {
     }
 
     /// The client side, created when it is first needed.
-    fn client_made(&mut self, turn: &Turn<'_>) -> &mut QueueClient {
+    fn client_or_new(&mut self, turn: &Turn<'_>) -> &mut QueueClient {
         let attached = self.attached.is_some();
         self.client.get_or_insert_with(|| {
             let mut client = Sleeper::new(QueueClient::default());
@@ -317,7 +317,7 @@ impl LocalQueue {
         {
             turn.cluster.settings.codec.seal(messages, session.kind != SessionKind::Client);
         }
-        let client = self.client_made(turn);
+        let client = self.client_or_new(turn);
         client.request(turn.cluster.now, request);
     }
 
@@ -371,7 +371,7 @@ impl LocalQueue {
     fn entry_message_now(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
         if matches!(message, ToEntry::Deliver { .. } | ToEntry::Got { .. }) {
             // The consumer may be gone; then the message goes back.
-            self.client_made(turn);
+            self.client_or_new(turn);
         }
         if let Some(client) = &mut self.client {
             let queue = (self.queue, self.rules.counted);
@@ -464,7 +464,7 @@ impl LocalQueue {
     /// gathered as one log entry.
     pub(crate) fn finish(&mut self, turn: &mut Turn<'_>) {
         if turn.cluster.leased() {
-            self.with_a_lease(turn);
+            self.resume_leased(turn);
         }
         let is_remote = self.attached.is_some_and(|(_, leader)| leader != turn.cluster.me);
         loop {
@@ -472,7 +472,7 @@ impl LocalQueue {
                 client.flush(self.queue, &mut turn.effects.replies);
                 // The next message of a group waits for the acknowledgement, which must not be delayed.
                 for message in client.take_out(is_remote && self.rules.groups.is_none(), turn.cluster.settings) {
-                    self.say_to_leader(message, turn);
+                    self.send_to_leader(message, turn);
                 }
             }
             if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
@@ -498,10 +498,10 @@ impl LocalQueue {
                 }
             }
             self.counters_sealed();
-            self.absorb(turn);
-            self.hand_out(turn);
+            self.run_actions(turn);
+            self.send_to_entry_nodes(turn);
             self.read_ahead(turn);
-            self.move_on(turn);
+            self.send_transfers(turn);
             // Only a leader in this process can have answered already.
             let more = !is_remote && self.client.as_ref().is_some_and(|client| client.has_more());
             if !more {
@@ -519,14 +519,14 @@ impl LocalQueue {
     }
 
     /// Sends and handles what was waiting for a lease.
-    fn with_a_lease(&mut self, turn: &mut Turn<'_>) {
+    fn resume_leased(&mut self, turn: &mut Turn<'_>) {
         for message in std::mem::take(&mut self.parked) {
             turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
             self.entry_message_now(message, turn);
         }
         let (queue, me, effects) = (self.queue, turn.cluster.me, &mut *turn.effects);
         let mut here = Vec::new();
-        let mut say = |epoch, to, message| {
+        let mut send = |epoch, to, message| {
             if to == me.node {
                 here.push((epoch, message));
             } else {
@@ -536,7 +536,7 @@ impl LocalQueue {
         };
         if let Some(leading) = self.leading.as_mut().filter(|leading| !leading.is_released()) {
             let epoch = leading.epoch();
-            leading.release(|to, message| say(epoch, to, message));
+            leading.release(|to, message| send(epoch, to, message));
         }
         for (epoch, message) in here {
             if self.attached == Some((epoch, me)) {
@@ -576,15 +576,16 @@ pub(crate) fn needs_lease(message: &ToEntry) -> bool {
 /// About how much memory a message keeps, in bytes.
 fn size(message: &QueueMessage) -> usize {
     use warren_replication::message::MirrorMessage;
-    const EACH: usize = 64;
-    EACH + match message {
-        QueueMessage::Mirror(MirrorMessage::Append { entries, .. } | MirrorMessage::Fetched { entries }) => {
-            entries.iter().map(bytes::Bytes::len).sum()
+    const OVERHEAD: usize = 64;
+    OVERHEAD
+        + match message {
+            QueueMessage::Mirror(MirrorMessage::Append { entries, .. } | MirrorMessage::Fetched { entries }) => {
+                entries.iter().map(bytes::Bytes::len).sum()
+            }
+            QueueMessage::Mirror(MirrorMessage::Install { checkpoint, .. }) => checkpoint.len(),
+            QueueMessage::ToLeader(_, ToLeader::Publish { messages, .. }) => {
+                messages.iter().map(|(_, message)| OVERHEAD + message.weight()).sum()
+            }
+            _ => 0,
         }
-        QueueMessage::Mirror(MirrorMessage::Install { checkpoint, .. }) => checkpoint.len(),
-        QueueMessage::ToLeader(_, ToLeader::Publish { messages, .. }) => {
-            messages.iter().map(|(_, message)| EACH + message.weight()).sum()
-        }
-        _ => 0,
-    }
 }

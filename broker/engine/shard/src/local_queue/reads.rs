@@ -8,10 +8,10 @@ use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, Offset, QueueId};
 
 use super::leading::Leading;
-use super::{Copy, LocalQueue, Turn};
+use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::leader::Log;
-use crate::seek::Wanted;
+use crate::seek::ReadTarget;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 
 /// The part of a queue that needs a read.
@@ -35,7 +35,7 @@ pub(crate) enum Reader {
 
 /// A read under way.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct PendingRead {
     pub(crate) queue: QueueId,
     /// The `life` of the copy that is read.
     pub(crate) life: u32,
@@ -49,40 +49,40 @@ pub(crate) struct Asked {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     next: u64,
-    waiting: rustc_hash::FxHashMap<u64, Asked>,
+    waiting: rustc_hash::FxHashMap<u64, PendingRead>,
     /// Background reads, for compaction and statistics: the one under way, and those that wait
     /// for it. There is one at a time for the whole shard, to save memory.
-    going_over: Option<u64>,
-    behind: VecDeque<ReadRequest>,
+    background: Option<u64>,
+    queued_background: VecDeque<ReadRequest>,
     cleaner: CleanerSlot,
 }
 
 impl Reads {
-    pub(crate) fn answered(&mut self, request: u64) -> Option<Asked> {
+    pub(crate) fn answered(&mut self, request: u64) -> Option<PendingRead> {
         self.waiting.remove(&request)
     }
 
     /// A background read. Returned if it may start now; otherwise it waits for the
     /// one under way.
-    pub(super) fn in_turn(&mut self, read: ReadRequest) -> Option<ReadRequest> {
-        if self.going_over.is_some() {
-            self.behind.push_back(read);
+    pub(super) fn start_background(&mut self, read: ReadRequest) -> Option<ReadRequest> {
+        if self.background.is_some() {
+            self.queued_background.push_back(read);
             return None;
         }
-        self.going_over = Some(read.request);
+        self.background = Some(read.request);
         Some(read)
     }
 
     /// The next of those reads, if the answered one was the one under way.
-    pub(crate) fn next_in_turn(&mut self, answered: u64) -> Option<ReadRequest> {
-        self.going_over.take_if(|request| *request == answered)?;
-        let next = self.behind.pop_front();
-        self.going_over = next.as_ref().map(|read| read.request);
+    pub(crate) fn next_background(&mut self, answered: u64) -> Option<ReadRequest> {
+        self.background.take_if(|request| *request == answered)?;
+        let next = self.queued_background.pop_front();
+        self.background = next.as_ref().map(|read| read.request);
         next
     }
 
     /// Registers a read of about `max_bytes` bytes from entry `first` on.
-    pub(super) fn ask(
+    pub(super) fn start(
         &mut self,
         (queue, life, replica): (QueueId, u32, &Replica),
         reader: Reader,
@@ -91,7 +91,7 @@ impl Reads {
     ) -> ReadRequest {
         self.next += 1;
         let settled = replica.commit().min(replica.durable());
-        self.waiting.insert(self.next, Asked { queue, life, reader, first, settled });
+        self.waiting.insert(self.next, PendingRead { queue, life, reader, first, settled });
         ReadRequest { request: self.next, queue, first, max_bytes, mirror: None }
     }
 }
@@ -99,8 +99,14 @@ impl Reads {
 impl LocalQueue {
     /// Handles the answer to a read. Damaged entries are passed on to nobody but the replica
     /// (§5.4), and if this node leads the queue, it stops doing so.
-    pub(crate) fn read(&mut self, request: u64, asked: Asked, mut entries: Vec<bytes::Bytes>, turn: &mut Turn<'_>) {
-        let Asked { reader, first, settled, .. } = asked;
+    pub(crate) fn read(
+        &mut self,
+        request: u64,
+        pending: PendingRead,
+        mut entries: Vec<bytes::Bytes>,
+        turn: &mut Turn<'_>,
+    ) {
+        let PendingRead { reader, first, settled, .. } = pending;
         let mut damaged = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries));
         let index_of = |nth: usize| Index(first.0 + nth as u64);
         let was_replaced =
@@ -125,15 +131,15 @@ impl LocalQueue {
         match reader {
             Reader::Replica(_) => {}
             Reader::Cleaner => {
-                if let Some(Copy { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
+                if let Some(LocalReplica { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
                     if let Some(work) = cleaner.on_read(request, &entries, &mut log, turn.cluster.settings) {
                         let request =
-                            turn.reads.ask((self.queue, *life, log.replica), Reader::Cleaner, first, 0).request;
+                            turn.reads.start((self.queue, *life, log.replica), Reader::Cleaner, first, 0).request;
                         cleaner.asked(request);
                         turn.effects.jobs.push(Job { request, work });
                     }
-                    self.absorb(turn);
+                    self.run_actions(turn);
                 }
             }
             Reader::Intake | Reader::Bodies | Reader::Scan | Reader::Statistics => {
@@ -164,19 +170,19 @@ impl LocalQueue {
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {
             let read =
-                turn.reads.ask((self.queue, copy.life, &copy.replica), Reader::Cleaner, first, settings.read_bytes);
+                turn.reads.start((self.queue, copy.life, &copy.replica), Reader::Cleaner, first, settings.read_bytes);
             cleaner.asked(read.request);
-            turn.effects.reads.extend(turn.reads.in_turn(read));
+            turn.effects.reads.extend(turn.reads.start_background(read));
         }
     }
 
     pub(super) fn read_ahead(&mut self, turn: &mut Turn<'_>) {
         if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
-            let (queue, reads, asked) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
+            let (queue, reads, pending) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
             stream.read_log(&copy.replica, |first, max_bytes| {
-                let read = reads.ask((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
+                let read = reads.start((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
                 let request = read.request;
-                asked.push(read);
+                pending.push(read);
                 request
             });
         }
@@ -187,15 +193,15 @@ impl LocalQueue {
                 continue;
             };
             let first = match wanted {
-                Wanted::Offset(offset) => copy.replica.locate(Offset(offset)),
+                ReadTarget::Offset(offset) => copy.replica.locate(Offset(offset)),
                 // The offset may be far ahead, and the entry may have been released since.
-                Wanted::Index(index, offset) => index.max(copy.replica.locate(Offset(offset))),
+                ReadTarget::Index(index, offset) => index.max(copy.replica.locate(Offset(offset))),
             };
             let is_statistics = matches!(reader, Reader::Statistics);
-            let read = turn.reads.ask(of, reader, first, max_bytes);
+            let read = turn.reads.start(of, reader, first, max_bytes);
             leader.asked(reader, read.request, wanted);
             // After a failover of many queues, their statistics must not delay their deliveries.
-            turn.effects.reads.extend(if is_statistics { turn.reads.in_turn(read) } else { Some(read) });
+            turn.effects.reads.extend(if is_statistics { turn.reads.start_background(read) } else { Some(read) });
         }
     }
 }

@@ -250,12 +250,12 @@ impl Consumers {
         *held += 1;
         let held = *held;
         if let Some(former) = self.holders.insert((partition, offset.0), number) {
-            self.count_out(former, partition);
+            self.uncount(former, partition);
         }
         Some(held)
     }
 
-    fn count_out(&mut self, number: u64, partition: u16) {
+    fn uncount(&mut self, number: u64, partition: u16) {
         if let Some(consumer) = self.by_number.get_mut(&number) {
             consumer.held[usize::from(partition)] -= 1;
         }
@@ -278,7 +278,7 @@ impl Consumers {
         let mut released = Vec::new();
         for offset in offsets {
             let Some(number) = self.holders.remove(&(partition, offset.0)) else { continue };
-            self.count_out(number, partition);
+            self.uncount(number, partition);
             if released.last() != Some(&number) {
                 released.push(number);
             }

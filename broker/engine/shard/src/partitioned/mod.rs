@@ -10,7 +10,7 @@
 
 mod consumers;
 mod publishing;
-mod questions;
+mod queries;
 mod rerouting;
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::client::{ClientRequest, QueueClient, Replies};
 use crate::settings::Settings;
 use crate::step::{Local, QueueInfo, ToChannel};
 use consumers::Consumers;
-use questions::{Goal, Question};
+use queries::{Goal, Query};
 use rerouting::Rerouting;
 
 /// A channel, by its connection and number.
@@ -76,7 +76,7 @@ pub(crate) struct Partitioned {
     rerouting: BTreeMap<ChannelKey, Rerouting>,
     consumers: Consumers,
     /// By channel and request number.
-    questions: BTreeMap<(ChannelKey, u64), Question>,
+    queries: BTreeMap<(ChannelKey, u64), Query>,
 }
 
 impl Partitioned {
@@ -90,7 +90,7 @@ impl Partitioned {
             last_get: 0,
             rerouting: BTreeMap::new(),
             consumers: client.map(Consumers::adopt).unwrap_or_default(),
-            questions: BTreeMap::new(),
+            queries: BTreeMap::new(),
         }
     }
 
@@ -145,7 +145,7 @@ impl Partitioned {
                 let channel = (session.connection, session.channel);
                 self.close_rerouting(session);
                 self.consumers.close(channel);
-                self.questions.extract_if((channel, 0)..=(channel, u64::MAX), |_, _| true).for_each(drop);
+                self.queries.extract_if((channel, 0)..=(channel, u64::MAX), |_, _| true).for_each(drop);
                 (0..count).for_each(|partition| ctx.request(partition, Local::ChannelClosed { session }));
             }
             Local::Consume { spec, cancel_on_failover } => self.consumers.consume(spec, cancel_on_failover, ctx),

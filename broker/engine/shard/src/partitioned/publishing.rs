@@ -27,7 +27,7 @@ fn affinity(rules: &Rules, codec: &dyn Codec, message: &Message) -> Option<u64> 
     }
     let annotations = message.envelope.decode()?.annotations;
     let mut hash = FnvHasher::default();
-    match (annotations.deduplication_value.filter(|_| dedup_keys::asks(rules)), annotations.sender.origin) {
+    match (annotations.deduplication_value.filter(|_| dedup_keys::is_enabled(rules)), annotations.sender.origin) {
         (Some(value), _) => hash.write(&value),
         (None, Some(origin)) => {
             let parts = [origin.queue.cluster, origin.queue.name, origin.queue.queue, origin.sequence / RUN];

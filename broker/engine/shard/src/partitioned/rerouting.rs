@@ -10,7 +10,7 @@ use warren_message::Message;
 use warren_ranges::RangeSet;
 use warren_replication::types::{Moment, Session};
 
-use super::questions::Goal;
+use super::queries::Goal;
 use super::{ChannelKey, Context, Partitioned};
 use crate::client::{ClientRequest, QueueClient};
 use crate::step::ToChannel;
@@ -19,13 +19,13 @@ use crate::step::ToChannel;
 #[derive(Debug, Default)]
 pub(super) struct Rerouting {
     /// More than one only if the channel's number was reused.
-    sessions: BTreeMap<Session, Publisher>,
+    sessions: BTreeMap<Session, ReroutedSession>,
     /// Requests that must not overtake the publishes, with their numbers.
     pub(super) deferred: Vec<(u64, Goal)>,
 }
 
 #[derive(Debug, Default)]
-struct Publisher {
+struct ReroutedSession {
     /// Misrouted messages without an answer, by sequence number.
     in_doubt: BTreeMap<u64, Misrouted>,
     /// Those that were refused.
@@ -60,7 +60,7 @@ impl Partitioned {
         }
     }
 
-    fn rerouted_publisher(&mut self, session: Session) -> Option<&mut Publisher> {
+    fn rerouted_session(&mut self, session: Session) -> Option<&mut ReroutedSession> {
         self.rerouting.get_mut(&(session.connection, session.channel))?.sessions.get_mut(&session)
     }
 
@@ -70,7 +70,7 @@ impl Partitioned {
         session: Session,
         messages: Vec<(u64, Message)>,
     ) -> Option<Vec<(u64, Message)>> {
-        match self.rerouted_publisher(session) {
+        match self.rerouted_session(session) {
             Some(publisher) => {
                 publisher.waiting.extend(messages);
                 None
@@ -106,7 +106,7 @@ impl Partitioned {
         let mut nacked = RangeSet::default();
         for (first, last) in ranges {
             nacked.insert(first..last + 1);
-            for Publisher { in_doubt, refused, .. } in rerouting.sessions.values_mut() {
+            for ReroutedSession { in_doubt, refused, .. } in rerouting.sessions.values_mut() {
                 for (sequence, misrouted) in in_doubt.extract_if(first..=last, |_, _| true) {
                     // After a timeout the old partition may have the message, and only the publisher may repeat it.
                     if ctx.now.micros_since(misrouted.since) < ctx.settings.confirm_timeout {

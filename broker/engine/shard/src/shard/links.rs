@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::Shard;
-use crate::local_queue::{Concern, LocalQueue};
+use crate::local_queue::{LocalQueue, Notify};
 use crate::step::Effects;
 
 /// When a link comes up, at most this many queues use it in one turn. The messages of all
 /// queues together would exceed the link's buffer.
-const GREETED: usize = 1_000;
+const MAX_GREETINGS_PER_TURN: usize = 1_000;
 
 impl Shard {
     pub(super) fn link(&mut self, process: Process, effects: &mut Effects) {
@@ -28,7 +28,7 @@ impl Shard {
         else {
             return;
         };
-        let next: Vec<QueueId> = std::iter::from_fn(|| waiting.pop_first()).take(GREETED).collect();
+        let next: Vec<QueueId> = std::iter::from_fn(|| waiting.pop_first()).take(MAX_GREETINGS_PER_TURN).collect();
         if waiting.is_empty() {
             self.greeting.remove(&node);
         }
@@ -43,7 +43,11 @@ impl Shard {
     pub(super) fn link_down(&mut self, node: NodeId, effects: &mut Effects) {
         self.greeting.remove(&node);
         if self.cluster.links.remove(&node).is_some() {
-            self.each(effects, |local| !local.sleeps_through(node), |local, turn| local.link_down(node, turn));
+            self.for_each_queue(
+                effects,
+                |local| !local.sleeps_through(node),
+                |local, turn| local.link_down(node, turn),
+            );
         }
     }
 
@@ -57,8 +61,8 @@ impl Shard {
         }
         self.cluster.left.retain(|process, _| !live.contains(process));
         self.cluster.live = live;
-        let concerned = |local: &mut LocalQueue| local.is_leading() && local.concern == Concern::Now;
-        self.each(effects, concerned, |local, turn| {
+        let is_affected = |local: &mut LocalQueue| local.is_leading() && local.notify == Notify::Now;
+        self.for_each_queue(effects, is_affected, |local, turn| {
             if shrinks {
                 local.look_for_gone(None, &turn.cluster);
             }

@@ -10,38 +10,38 @@ use crate::step::Effects;
 
 /// At most this many queues get a tick in one turn, so that ticks never delay the other queues for
 /// long.
-const TICKED: usize = 2_000;
+const MAX_TICKS_PER_TURN: usize = 2_000;
 
 /// At most this many queues are put to sleep in one turn, for the same reason.
-const LULLED: usize = 500;
+const MAX_SLEEPS_PER_TURN: usize = 500;
 
 impl Shard {
     pub(super) fn tick(&mut self, now: Moment, effects: &mut Effects) {
-        for _ in 0..self.ticking.len().min(TICKED) {
+        for _ in 0..self.ticking.len().min(MAX_TICKS_PER_TURN) {
             let Some(queue) = self.ticking.pop_front() else { break };
             let Some(local) = self.queues.get_mut(&queue) else { continue };
             local.ticking = local.wants_ticks();
             if local.ticking {
                 self.ticking.push_back(queue);
             } else {
-                local.rest();
+                local.shrink();
             }
             // A queue that has just become quiet gets one more tick.
             self.with(queue, effects, LocalQueue::tick);
         }
-        for queue in self.alarms.due(now, TICKED) {
+        for queue in self.timers.due(now, MAX_TICKS_PER_TURN) {
             if let Some(local) = self.queues.get_mut(&queue) {
-                local.alarm = None;
+                local.timer = None;
                 self.with(queue, effects, LocalQueue::tick);
             }
         }
-        self.lull(now, effects);
+        self.put_idle_to_sleep(now, effects);
     }
 
-    fn lull(&mut self, now: Moment, effects: &mut Effects) {
+    fn put_idle_to_sleep(&mut self, now: Moment, effects: &mut Effects) {
         let idle = |since: Moment| now.micros_since(since) >= self.cluster.settings.sleep_after;
         let mut settled = Vec::new();
-        for _ in 0..self.awake.len().min(LULLED) {
+        for _ in 0..self.awake.len().min(MAX_SLEEPS_PER_TURN) {
             let Some((_, queue)) = self.awake.pop_front_if(|(since, _)| idle(*since)) else { break };
             let Some(local) = self.queues.get_mut(&queue) else { continue };
             if !local.touched && !local.ticking && local.used.is_some_and(idle) {

@@ -80,8 +80,8 @@ impl Fetches {
     }
 
     /// Cancels the fetches of these processes.
-    pub(super) fn forget(&mut self, whose: impl Fn(Process) -> bool, searches: &mut Searches) {
-        let keys: Vec<FetchKey> = self.open.keys().copied().filter(|(process, _)| whose(*process)).collect();
+    pub(super) fn forget(&mut self, is_affected: impl Fn(Process) -> bool, searches: &mut Searches) {
+        let keys: Vec<FetchKey> = self.open.keys().copied().filter(|(process, _)| is_affected(*process)).collect();
         keys.into_iter().for_each(|key| self.cancel(key, searches));
     }
 

@@ -52,7 +52,7 @@ use searches::{Searcher, Searches, Target};
 use subscribers::Subscribers;
 
 /// How often retention is checked, in microseconds.
-const RETENTION_EVERY: u64 = 1_000_000;
+const RETENTION_INTERVAL: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -79,7 +79,7 @@ pub(crate) struct Stream {
     waiting: VecDeque<(Process, ToLeader)>,
     /// Counts of a history that wait until the earlier publishes, which end at this offset, are committed.
     /// A new binding would otherwise miss a message that was routed just before it.
-    counting: Vec<(Process, u64, Offset)>,
+    pending_counts: Vec<(Process, u64, Offset)>,
     departed: Departed,
     senders: Senders,
     named: NamedRequests,
@@ -87,7 +87,7 @@ pub(crate) struct Stream {
     named_producers: usize,
     drains: Drains,
     /// When retention was last checked, and whether the log has grown since.
-    looked: Option<Moment>,
+    retention_checked_at: Option<Moment>,
     grown: bool,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
@@ -129,12 +129,12 @@ impl Stream {
             outboxes: Outboxes::default(),
             held_back: Vec::new(),
             waiting: VecDeque::new(),
-            counting: Vec::new(),
+            pending_counts: Vec::new(),
             departed: Departed::default(),
             senders: Senders::default(),
             named: NamedRequests::default(),
             drains: Drains::default(),
-            looked: None,
+            retention_checked_at: None,
             grown: true,
             kept_from: 0,
             totals,
@@ -163,9 +163,9 @@ impl Stream {
 
     /// When to check retention or end a fetch next, if that is needed.
     pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
-        let looks = self.retention.max_age.is_some() || (self.grown && self.is_bounded());
-        let next = self.looked.map_or(clock.now, |at| at.plus_micros(RETENTION_EVERY));
-        let retention = (self.readers.is_some() && looks && !self.rules.standby).then_some(next);
+        let needs_check = self.retention.max_age.is_some() || (self.grown && self.is_bounded());
+        let next = self.retention_checked_at.map_or(clock.now, |at| at.plus_micros(RETENTION_INTERVAL));
+        let retention = (self.readers.is_some() && needs_check && !self.rules.standby).then_some(next);
         retention.into_iter().chain(self.fetches.due_at()).min()
     }
 
@@ -182,7 +182,7 @@ impl Stream {
     /// all open requests.
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.waiting.retain(|(from, _)| from.node != node);
-        self.counting.retain(|(from, ..)| from.node != node);
+        self.pending_counts.retain(|(from, ..)| from.node != node);
         self.named.forget(node);
         self.held_back.retain(|(to, _)| *to != node);
         self.detach(|process| process.node == node);
@@ -199,12 +199,12 @@ impl Stream {
         self.departed.registered();
     }
 
-    fn detach(&mut self, whose: impl Fn(Process) -> bool) {
-        self.fetches.forget(&whose, &mut self.searches);
-        self.subscribers.detach(&whose);
+    fn detach(&mut self, is_affected: impl Fn(Process) -> bool) {
+        self.fetches.forget(&is_affected, &mut self.searches);
+        self.subscribers.detach(&is_affected);
         let Some(readers) = &mut self.readers else { return };
         for key in readers.keys() {
-            if whose(key.process) {
+            if is_affected(key.process) {
                 readers.detach(&key);
                 self.searches.forget(Searcher::Reader(key));
                 self.filters.remove(&key);
@@ -250,7 +250,7 @@ impl Stream {
 
     /// The terms for new messages, if the stream deduplicates.
     fn terms(&self, messages: &[(u64, Message)]) -> Option<Box<Terms>> {
-        dedup_keys::asks(&self.rules).then(|| {
+        dedup_keys::is_enabled(&self.rules).then(|| {
             let mut terms = Box::<Terms>::default();
             dedup_keys::terms(&self.rules, messages, &mut terms);
             terms
@@ -301,7 +301,7 @@ impl Stream {
                 self.filters.remove(&consumer);
             }
             ToLeader::Count { request } if self.rules.history_length.is_some() => {
-                self.counting.push((from, request, replica.next_offset()));
+                self.pending_counts.push((from, request, replica.next_offset()));
             }
             ToLeader::Count { request } => {
                 let (ready, consumers) =
@@ -392,7 +392,7 @@ impl Stream {
             }
             return;
         };
-        if let Some(entry) = entry.filter(|_| readers.is_one_at_the_end() || self.fetches.is_active()) {
+        if let Some(entry) = entry.filter(|_| readers.has_reader_at_end() || self.fetches.is_active()) {
             self.pages.append(index, &entry, budget, settings);
         }
         readers.extend(bounds(queue_state).stable.0);
@@ -421,7 +421,7 @@ impl Stream {
             self.take(from, message, log);
         }
         let (end, ready) = (log.queue_state().next_offset(), log.queue_state().live().len());
-        for (from, request, _) in self.counting.extract_if(.., |(.., awaited)| *awaited <= end) {
+        for (from, request, _) in self.pending_counts.extract_if(.., |(.., awaited)| *awaited <= end) {
             self.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
         }
         if self.rules.standby {
@@ -449,12 +449,13 @@ impl Stream {
 
     /// Removes the oldest parts of the log that are too old or exceed the size limit, as one range.
     fn retain(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
-        let looked_lately = self.looked.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_EVERY);
-        let grows_old = self.retention.max_age.is_some();
-        if !self.is_bounded() || looked_lately || !(self.grown || grows_old) {
+        let is_recently_checked =
+            self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
+        let has_max_age = self.retention.max_age.is_some();
+        if !self.is_bounded() || is_recently_checked || !(self.grown || has_max_age) {
             return;
         }
-        self.looked = Some(cluster.now);
+        self.retention_checked_at = Some(cluster.now);
         self.grown = false;
         let from = first(log.queue_state());
         // Uncommitted parts do not count, so that the newest part, which always stays, is a
@@ -501,14 +502,14 @@ impl Stream {
     }
 
     /// Sends what was held back, now that there is a lease.
-    pub(crate) fn release(&mut self, mut say: impl FnMut(NodeId, ToEntry)) {
-        self.held_back.drain(..).for_each(|(to, message)| say(to, message));
+    pub(crate) fn release(&mut self, mut send: impl FnMut(NodeId, ToEntry)) {
+        self.held_back.drain(..).for_each(|(to, message)| send(to, message));
     }
 
     /// Sends what was gathered for connected entry nodes; the others will ask again. True if any of
     /// it needs the lease.
-    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, say: impl FnMut(Process, ToEntry)) -> bool {
-        self.outboxes.flush(|process| cluster.linked(process), say)
+    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, send: impl FnMut(Process, ToEntry)) -> bool {
+        self.outboxes.flush(|process| cluster.linked(process), send)
     }
 
     /// The epoch is over for this process, so its pages are dropped.

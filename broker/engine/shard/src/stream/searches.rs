@@ -18,9 +18,9 @@ use super::fetches::FetchKey;
 use crate::pages::{Page, Pages};
 
 /// At most this many reads are under way for one stream.
-const READS: usize = 4;
+const MAX_READS: usize = 4;
 /// Up to this many entries are read in order instead of by binary search.
-const NEAR: u64 = 8;
+const MAX_LINEAR_SEARCH: u64 = 8;
 
 /// The requester of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,11 +123,11 @@ impl Searches {
     /// Starts reads for waiting searches, up to the limit. `ask` gets the first entry and the number of bytes, and
     /// returns the number of the request.
     pub(super) fn read(&mut self, replica: &Replica, mut ask: impl FnMut(Index, usize) -> u64) {
-        while self.reads.len() < READS {
+        while self.reads.len() < MAX_READS {
             let Some(mut search) = self.waiting.pop_front() else { return };
             search.among.start = search.among.start.max(replica.base().index.next());
             let span = search.among.end.0.saturating_sub(search.among.start.0);
-            let is_probe = span > NEAR;
+            let is_probe = span > MAX_LINEAR_SEARCH;
             let first = Index(search.among.start.0 + if is_probe { span / 2 } else { 0 });
             match self.reads.values_mut().find(|read| (read.first, read.is_probe) == (first, is_probe)) {
                 Some(read) => read.searches.push(search),

@@ -22,11 +22,11 @@ impl Stream {
         while let Some(turn) = readers.turn() {
             let (next, limit) = (turn.next.max(first(state)), readers.end());
             if next >= limit {
-                readers.gave(&turn.key, std::iter::empty(), next, false);
+                readers.sent(&turn.key, std::iter::empty(), next, false);
                 continue;
             }
             let Some((page, end)) = self.pages.from(next) else {
-                readers.gave(&turn.key, std::iter::empty(), next, true);
+                readers.sent(&turn.key, std::iter::empty(), next, true);
                 let by = Searcher::Reader(turn.key);
                 self.searches.start(by, Target::Offset(next), settings.read_bytes, &self.pages, replica);
                 continue;
@@ -50,7 +50,7 @@ impl Stream {
                     messages.push((stored.offset, stored.message.clone()));
                 }
             }
-            readers.gave(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_postponed);
+            readers.sent(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_postponed);
             if is_postponed {
                 // The read only causes another turn.
                 let by = Searcher::Reader(turn.key);

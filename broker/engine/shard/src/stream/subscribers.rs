@@ -108,8 +108,8 @@ impl Subscribers {
     }
 
     /// Removes the subscribers of these processes.
-    pub(super) fn detach(&mut self, whose: impl Fn(Process) -> bool) {
-        let gone: Vec<_> = self.all.keys().filter(|key| whose(key.process)).copied().collect();
+    pub(super) fn detach(&mut self, is_affected: impl Fn(Process) -> bool) {
+        let gone: Vec<_> = self.all.keys().filter(|key| is_affected(key.process)).copied().collect();
         gone.iter().for_each(|key| self.leave(key));
     }
 

@@ -48,11 +48,11 @@ fn turn(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> Vec<ToLea
 fn both(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> (Vec<ToLeader>, Vec<ToChannel>) {
     let mut effects = Effects::default();
     shard.turn(Clock { now: Moment(1_000_000), wall: 1_000 }, inputs, &mut effects);
-    let heard = effects.replies.into_iter().map(|(_, _, event)| event).collect();
+    let replies = effects.replies.into_iter().map(|(_, _, event)| event).collect();
     let messages = effects.messages.into_iter().map(|(_, _, message)| message);
-    let said = messages
+    let sent = messages
         .filter_map(|message| if let QueueMessage::ToLeader(_, message) = message { Some(message) } else { None });
-    (said.collect(), heard)
+    (sent.collect(), replies)
 }
 
 /// The catalog entry of a queue that another node leads, in its nth epoch.
@@ -88,8 +88,8 @@ fn node(consumers: &[u64]) -> Shard {
     let mut shard = Shard::new(ME, crate::settings());
     let consume = consumers.iter().map(|number| consume(*number, false, false));
     let lease = Input::Lease(Moment(u64::MAX));
-    let said = turn(&mut shard, [lease, elected(1), Input::LinkUp(LEADER)].into_iter().chain(consume));
-    assert!(matches!(said.as_slice(), [ToLeader::Claim { .. }, ToLeader::Consume { .. }, ..]), "{said:?}");
+    let sent = turn(&mut shard, [lease, elected(1), Input::LinkUp(LEADER)].into_iter().chain(consume));
+    assert!(matches!(sent.as_slice(), [ToLeader::Claim { .. }, ToLeader::Consume { .. }, ..]), "{sent:?}");
     shard
 }
 
@@ -102,8 +102,8 @@ fn a_queue_that_slept_through_a_broken_link_claims_over_the_next() {
         turn(&mut shard, [input]);
     }
     assert_eq!(shard.asleep(), 1);
-    let said = turn(&mut shard, [Input::LinkUp(LEADER)]);
-    assert!(matches!(said.as_slice(), [ToLeader::Claim { consumers, .. }] if consumers.len() == 1), "{said:?}");
+    let sent = turn(&mut shard, [Input::LinkUp(LEADER)]);
+    assert!(matches!(sent.as_slice(), [ToLeader::Claim { consumers, .. }] if consumers.len() == 1), "{sent:?}");
 }
 
 /// The node was cut off, and its first client's message was delivered to another of its clients
@@ -125,8 +125,8 @@ fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
     shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0)], &mut effects);
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);
-    let said = turn(&mut shard, [Input::Tick]);
-    assert!(said.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false }), "{said:?}");
+    let sent = turn(&mut shard, [Input::Tick]);
+    assert!(sent.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false }), "{sent:?}");
 }
 
 #[test]
@@ -135,16 +135,16 @@ fn a_return_counts_once_the_outdated_channel_is_gone() {
     turn(&mut shard, [delivered(1, 0)]);
     turn(&mut shard, [delivered(2, 1)]);
     let session = Session::new(ME, 1, 1, 0);
-    let said = turn(&mut shard, [Input::Local(QUEUE, Local::ChannelClosed { session })]);
-    assert_eq!(said, [ToLeader::Cancel { consumer: key(1) }]);
-    let said = turn(&mut shard, [Input::Local(QUEUE, Local::Return(vec![Offset(0)]))]);
-    assert_eq!(said, [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
+    let sent = turn(&mut shard, [Input::Local(QUEUE, Local::ChannelClosed { session })]);
+    assert_eq!(sent, [ToLeader::Cancel { consumer: key(1) }]);
+    let sent = turn(&mut shard, [Input::Local(QUEUE, Local::Return(vec![Offset(0)]))]);
+    assert_eq!(sent, [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
 }
 
 /// `x-cancel-on-ha-failover`: the consumer is cancelled once and its messages are returned, except
 /// those that it has settled before. Other consumers continue.
 #[test]
-fn a_consumer_that_wants_to_be_told_of_another_leader_is_cancelled_then() {
+fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
     let mut shard = node(&[1]);
     turn(&mut shard, [consume(2, true, false)]);
     let attached = |number| ToEntry::Consuming { consumer: key(number), outcome: ConsumeOutcome::Attached };
@@ -161,11 +161,11 @@ fn a_consumer_that_wants_to_be_told_of_another_leader_is_cancelled_then() {
     turn(&mut shard, [from_leader(ToEntry::Deliver { floor: Offset(0), deliveries })]);
     turn(&mut shard, [Input::Local(QUEUE, Local::Settle(vec![Offset(2)], SettleReason::Acked))]);
     // A broken link does not mean that there is another leader.
-    let (_, heard) = both(&mut shard, [Input::LinkDown(LEADER.node), Input::LinkUp(LEADER)]);
-    assert_eq!(heard, []);
-    let (said, heard) = both(&mut shard, [elected(2)]);
-    assert_eq!(heard, [ToChannel::Cancelled { consumer: 2 }]);
-    let [ToLeader::Claim { consumers, held, .. }, rest @ ..] = said.as_slice() else { panic!("{said:?}") };
+    let (_, replies) = both(&mut shard, [Input::LinkDown(LEADER.node), Input::LinkUp(LEADER)]);
+    assert_eq!(replies, []);
+    let (sent, replies) = both(&mut shard, [elected(2)]);
+    assert_eq!(replies, [ToChannel::Cancelled { consumer: 2 }]);
+    let [ToLeader::Claim { consumers, held, .. }, rest @ ..] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!(consumers.iter().map(|spec| spec.key).collect::<Vec<_>>(), [key(1)]);
     let claimed = |offset, to| Held { offset: Offset(offset), count: 0, consumer: key(to) };
     assert_eq!(*held, [claimed(0, 1), claimed(1, 2), claimed(2, 2)]);
@@ -181,7 +181,7 @@ fn a_consumer_that_wants_to_be_told_of_another_leader_is_cancelled_then() {
 
 /// All of them together would send more than a link should buffer.
 #[test]
-fn very_many_queues_begin_to_speak_some_at_a_time() {
+fn many_queues_start_to_use_a_new_link_in_batches() {
     let mut shard = Shard::new(ME, crate::settings());
     let claims = |shard: &mut Shard, inputs: Vec<Input>| -> Vec<u64> {
         let mut effects = Effects::default();

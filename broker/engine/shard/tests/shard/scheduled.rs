@@ -32,7 +32,7 @@ struct Node {
     reads: Vec<ReadRequest>,
     published: u64,
     numbers: u64,
-    heard: Vec<ToChannel>,
+    replies: Vec<ToChannel>,
     /// What has moved on, with the time.
     moved: Vec<(Reason, String, u64)>,
 }
@@ -52,7 +52,7 @@ impl Node {
             reads: Vec::new(),
             published: 0,
             numbers: 0,
-            heard: Vec::new(),
+            replies: Vec::new(),
             moved: Vec::new(),
         };
         let lease = Input::Lease(node.now.plus_micros(360_000_000_000));
@@ -61,7 +61,7 @@ impl Node {
         node
     }
 
-    fn room() -> Self {
+    fn delay_queue() -> Self {
         Self::new(Rules { kind: Kind::Delayed, reschedules: true, ..Rules::default() })
     }
 
@@ -87,7 +87,7 @@ impl Node {
             auto_delete: false,
             rules: Arc::new(self.rules.clone()),
         })]);
-        self.settle_down();
+        self.run_until_idle();
     }
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
@@ -100,7 +100,7 @@ impl Node {
             }
         }
         self.reads.append(&mut effects.reads);
-        self.heard.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
+        self.replies.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
         for (_, transfers) in effects.transfers {
             let Transfers::Move(epoch, transfers) = transfers else { continue };
             let offsets = transfers.iter().map(|transfer| transfer.offset).collect();
@@ -115,7 +115,7 @@ impl Node {
         self.now.0 / 1_000
     }
 
-    fn settle_down(&mut self) {
+    fn run_until_idle(&mut self) {
         let mut synced = 0;
         while synced < self.ticket || !self.reads.is_empty() {
             synced = self.ticket;
@@ -128,15 +128,15 @@ impl Node {
         }
         self.turn([Input::Tick]);
         if synced < self.ticket || !self.reads.is_empty() {
-            self.settle_down();
+            self.run_until_idle();
         }
     }
 
-    fn say(&mut self, local: Local) -> Vec<ToChannel> {
-        self.heard.clear();
+    fn request(&mut self, local: Local) -> Vec<ToChannel> {
+        self.replies.clear();
         self.turn([Input::Local(QUEUE, local)]);
-        self.settle_down();
-        std::mem::take(&mut self.heard)
+        self.run_until_idle();
+        std::mem::take(&mut self.replies)
     }
 
     /// Publishes messages together; each has an id and headers.
@@ -149,14 +149,14 @@ impl Node {
             (self.published, Message { exchange, body, properties: properties.encode(), ..Message::default() })
         });
         let messages = messages.collect();
-        self.say(Local::Publish { session: SESSION, messages })
+        self.request(Local::Publish { session: SESSION, messages })
     }
 
     /// Publishes an order. True if it found a message.
-    fn order(&mut self, id: &str, headers: FieldTable) -> bool {
-        let heard = self.publish(&[(id, "", headers)]);
+    fn command(&mut self, id: &str, headers: FieldTable) -> bool {
+        let replies = self.publish(&[(id, "", headers)]);
         let answer = (self.published, self.published);
-        match &heard[..] {
+        match &replies[..] {
             [ToChannel::Confirmed(QUEUE, confirms)] if confirms.iter().map(|confirm| confirm.range()).eq([answer]) => {
                 true
             }
@@ -168,7 +168,7 @@ impl Node {
     fn get(&mut self) -> Option<(Offset, String)> {
         self.numbers += 1;
         let key = ConsumerKey { process: ME, connection: 1, channel: 1, number: self.numbers };
-        self.say(Local::Get(key)).into_iter().find_map(|event| match event {
+        self.request(Local::Get(key)).into_iter().find_map(|event| match event {
             ToChannel::Got { found, .. } => {
                 Some(found.map(|found| (found.0, String::from_utf8(found.2.body.to_vec()).unwrap())))
             }
@@ -180,7 +180,7 @@ impl Node {
         let until = self.now.plus_micros(millis * 1_000);
         while self.now < until {
             self.now = until.min(self.now.plus_micros(50_000));
-            self.settle_down();
+            self.run_until_idle();
         }
     }
 
@@ -212,7 +212,7 @@ fn move_by(millis: i64) -> FieldTable {
 }
 
 #[test]
-fn a_returned_message_rests_longer_each_time_and_keeps_its_place() {
+fn the_retry_delay_grows_and_the_message_keeps_its_position() {
     let retry = Some(Retry { min: 1_000, max: None, multiplier: Some(2) });
     let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None, at_least_once: false });
     let mut node = Node::new(Rules { retry, dead_letter, delivery_limit: Some(2), ..Rules::default() });
@@ -220,26 +220,26 @@ fn a_returned_message_rests_longer_each_time_and_keeps_its_place() {
     for pause in [1_000, 2_000] {
         let (a, body) = node.get().unwrap();
         assert_eq!(body, "a");
-        node.say(Local::Return(vec![a]));
+        node.request(Local::Return(vec![a]));
         node.pass(pause - 100);
         let (b, body) = node.get().unwrap();
         assert_eq!((body.as_str(), node.get()), ("b", None));
-        node.say(Local::GiveBack(vec![b]));
+        node.request(Local::GiveBack(vec![b]));
         node.pass(200);
     }
     let (a, _) = node.get().unwrap();
-    node.say(Local::Return(vec![a]));
+    node.request(Local::Return(vec![a]));
     assert_eq!(node.moved(), ["a"], "it was returned too often");
     assert_eq!(node.get().unwrap().1, "b", "what no client returned does not rest");
 }
 
 #[test]
-fn the_next_leader_delivers_what_rests() {
+fn the_next_leader_delivers_messages_in_a_retry_delay() {
     let retry = Some(Retry { min: 3_600_000, max: None, multiplier: None });
     let mut node = Node::new(Rules { retry, ..Rules::default() });
     node.publish(&[("", "a", FieldTable::default())]);
     let (a, _) = node.get().unwrap();
-    node.say(Local::Return(vec![a]));
+    node.request(Local::Return(vec![a]));
     node.pass(1_000);
     assert_eq!((node.get(), node.live()), (None, 1));
     node.elect();
@@ -247,29 +247,29 @@ fn the_next_leader_delivers_what_rests() {
 }
 
 #[test]
-fn orders_hold_for_every_later_leader() {
-    let mut node = Node::room();
+fn schedule_commands_survive_failovers() {
+    let mut node = Node::delay_queue();
     node.publish(&[("a", "a", delay(1_000)), ("b", "b", delay(1_000)), ("c", "c", delay(5_000))]);
-    assert!(node.order("a", cancel()) && node.order("b", move_by(3_000)) && node.order("c", move_by(500)));
-    assert!(!node.order("a", cancel()) && !node.order("nobody", move_by(1)));
+    assert!(node.command("a", cancel()) && node.command("b", move_by(3_000)) && node.command("c", move_by(500)));
+    assert!(!node.command("a", cancel()) && !node.command("nobody", move_by(1)));
     for _ in 0..2 {
         assert_eq!(node.scheduled(), [500, 3_000]);
         node.elect();
     }
-    assert!(node.order("b", move_by(2_000)));
+    assert!(node.command("b", move_by(2_000)));
     node.pass(1_900);
     assert_eq!(node.moved(), ["c"]);
     node.elect();
     node.pass(200);
     assert_eq!(node.moved(), ["b"]);
     assert_eq!((node.live(), node.scheduled()), (0, vec![]), "no order is left");
-    assert!(!node.order("b", cancel()), "it was delivered");
+    assert!(!node.command("b", cancel()), "it was delivered");
 }
 
 #[test]
-fn an_order_counts_where_its_channel_published_it() {
-    let mut node = Node::room();
-    let heard = node.publish(&[
+fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
+    let mut node = Node::delay_queue();
+    let replies = node.publish(&[
         ("a", "first", delay(500)),
         ("a", "", cancel()),
         ("a", "second", delay(500)),
@@ -277,8 +277,8 @@ fn an_order_counts_where_its_channel_published_it() {
         ("b", "third", delay(500)),
         ("b", "", move_by(100)),
     ]);
-    let missed = heard.iter().any(|event| *event == ToChannel::Missed(QUEUE, vec![(4, 4)]));
-    assert!(missed, "{heard:?}");
+    let missed = replies.iter().any(|event| *event == ToChannel::Missed(QUEUE, vec![(4, 4)]));
+    assert!(missed, "{replies:?}");
     node.pass(1_000);
     assert_eq!(node.moved(), ["third", "second"]);
     assert_eq!(node.live(), 0);
@@ -286,11 +286,11 @@ fn an_order_counts_where_its_channel_published_it() {
 
 /// An order that was sent again must not count for a message that has come since.
 #[test]
-fn a_repeated_order_counts_once() {
-    let mut node = Node::room();
+fn a_repeated_schedule_command_applies_once() {
+    let mut node = Node::delay_queue();
     let other = Process { node: NodeId(2), incarnation: Incarnation(2), boot: Boot(1) };
     node.turn([Input::Registered(other.node, other.boot), Input::Live([ME, other].into()), Input::LinkUp(other)]);
-    let order = |node: &mut Node| {
+    let command = |node: &mut Node| {
         let properties =
             PropertiesBuilder { message_id: Some("a".into()), headers: Some(cancel()), ..Default::default() };
         let message = Message { exchange: "later".into(), properties: properties.encode(), ..Message::default() };
@@ -298,13 +298,13 @@ fn a_repeated_order_counts_once() {
         let publish = ToLeader::Publish { session, floor: 1, prev: 0, messages: vec![(1, message)] };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(node.epoch), publish))];
         node.turn([Input::Peer { from: other, messages }]);
-        node.settle_down();
+        node.run_until_idle();
     };
     node.publish(&[("a", "old", delay(500))]);
-    order(&mut node);
+    command(&mut node);
     assert_eq!(node.scheduled(), []);
     node.publish(&[("a", "new", delay(500))]);
-    order(&mut node);
+    command(&mut node);
     node.pass(1_000);
     assert_eq!(node.moved(), ["new"]);
 }
@@ -335,8 +335,8 @@ proptest! {
     /// Whatever is ordered and whoever leads, each message moves on once and not before its time,
     /// unless it was cancelled.
     #[test]
-    fn no_order_loses_or_doubles_a_message(steps in prop::collection::vec(step(), 1..40)) {
-        let mut node = Node::room();
+    fn no_schedule_command_loses_or_duplicates_a_message(steps in prop::collection::vec(step(), 1..40)) {
+        let mut node = Node::delay_queue();
         // What waits: body, id and due time.
         let mut waits: BTreeMap<String, (u8, u64)> = BTreeMap::new();
         for (nth, step) in steps.into_iter().chain([Step::Pass(3_000)]).enumerate() {
@@ -347,12 +347,12 @@ proptest! {
                     waits.insert(body, (id, node.wall() + u64::from(pause)));
                 }
                 Step::Cancel(id) => {
-                    let found = node.order(&format!("m{id}"), cancel());
+                    let found = node.command(&format!("m{id}"), cancel());
                     prop_assert_eq!(found, waits.values().any(|(of, _)| *of == id));
                     waits.retain(|_, (of, _)| *of != id);
                 }
                 Step::Move(id, pause) => {
-                    let found = node.order(&format!("m{id}"), move_by(pause.into()));
+                    let found = node.command(&format!("m{id}"), move_by(pause.into()));
                     prop_assert_eq!(found, waits.values().any(|(of, _)| *of == id));
                     let due = node.wall() + u64::from(pause);
                     waits.values_mut().filter(|(of, _)| *of == id).for_each(|(_, old)| *old = due);

@@ -237,7 +237,7 @@ fn an_expensive_filter_takes_many_turns() {
 }
 
 #[test]
-fn readers_begin_where_they_ask_to() {
+fn readers_start_at_the_requested_position() {
     let mut node = Node::new(Rules::default(), crate::settings());
     node.publish(3);
     node.wait(10 * SECOND);
@@ -265,7 +265,7 @@ fn readers_begin_where_they_ask_to() {
 }
 
 #[test]
-fn acknowledgements_give_room_and_nothing_else_does() {
+fn only_acknowledgements_renew_the_prefetch() {
     let mut node = Node::new(Rules::default(), crate::settings());
     node.idle.insert(1);
     node.publish(10);
@@ -283,7 +283,7 @@ fn acknowledgements_give_room_and_nothing_else_does() {
 /// §6.8: an entry node tells the next leader where its readers are, including those that have not
 /// read anything yet.
 #[test]
-fn readers_go_on_under_the_next_leader_without_gap_or_repetition() {
+fn readers_resume_after_a_failover_without_gaps_or_duplicates() {
     let mut node = Node::new(Rules::default(), small());
     node.publish(5);
     node.idle.insert(2);
@@ -309,7 +309,7 @@ fn readers_go_on_under_the_next_leader_without_gap_or_repetition() {
 /// A claim that was waiting for the inherited log does not include a consumer that comes in the
 /// turn in which that log is committed.
 #[test]
-fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
+fn a_consumer_that_attaches_during_a_takeover_is_served() {
     let mut node = Node::new(Rules::default(), crate::settings());
     node.publish(2);
     let mut effects = Effects::default();
@@ -338,7 +338,7 @@ fn a_consumer_that_comes_as_the_log_is_inherited_is_not_forgotten() {
 /// Thousands of entries, and memory for a few: every reader gets everything from its position on,
 /// whatever others read, and finding a position takes few reads.
 #[test]
-fn a_long_log_is_read_by_many_from_anywhere() {
+fn many_readers_read_a_long_log_from_any_offset() {
     let mut node = Node::new(Rules::default(), small());
     let mut times = Vec::new();
     for _ in 0..6_000 {
@@ -375,7 +375,7 @@ fn a_long_log_is_read_by_many_from_anywhere() {
 }
 
 #[test]
-fn what_is_beyond_the_size_goes_and_readers_begin_behind_it() {
+fn size_retention_removes_the_oldest_messages_and_readers_skip_them() {
     let rules = Rules { max_bytes: Some(10_000), ..Rules::default() };
     let replica = warren_replication::Settings { checkpoint_entries: 64, ..Default::default() };
     let mut node = Node::new(rules, Settings { replica, ..small() });
@@ -410,7 +410,7 @@ fn what_is_beyond_the_size_goes_and_readers_begin_behind_it() {
 }
 
 #[test]
-fn what_is_too_old_goes_and_nothing_younger() {
+fn age_retention_removes_only_expired_messages() {
     let rules = Rules { kind: Kind::Stream { max_age: Some(60_000) }, ..Rules::default() };
     let mut node = Node::new(rules, crate::settings());
     for _ in 0..100 {
@@ -504,7 +504,7 @@ fn compaction_keeps_the_newest_record_of_each_key_at_its_offset_and_shrinks_the_
 }
 
 #[test]
-fn records_within_the_compaction_lag_neither_go_nor_supersede() {
+fn records_within_the_compaction_lag_are_kept_and_supersede_nothing() {
     let mut node = compacted(20_000);
     node.publish(20);
     node.wait(10 * SECOND);

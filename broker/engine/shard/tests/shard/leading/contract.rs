@@ -40,7 +40,7 @@ impl Client {
     }
 
     fn request(&mut self, request: Local) -> Vec<ToChannel> {
-        [self.node.say([request]), self.node.sync()].concat()
+        [self.node.request([request]), self.node.sync()].concat()
     }
 
     /// A publish in a new session, as after a reconnect.
@@ -91,7 +91,7 @@ impl Client {
 
     fn ask(&mut self, named: NamedRequest) -> NamedAnswer {
         let (connection, channel) = CHANNEL;
-        let early = self.node.say([Local::Named { connection, channel, request: 7, named: Box::new(named) }]);
+        let early = self.node.request([Local::Named { connection, channel, request: 7, named: Box::new(named) }]);
         match (&early[..], &self.node.sync()[..]) {
             ([], [ToChannel::Named { request: 7, answer }]) => answer.clone(),
             other => panic!("an answer must wait for its commit: {other:?}"),
@@ -228,7 +228,7 @@ fn a_named_producer_outlives_its_session_and_its_leader() {
         assert_eq!(client.publish(produced(1, 0)), Ok(Some(1)));
         // The next leader inherits this one uncommitted, and its entry node repeats it.
         let uncommitted = client.publishing(&[produced(1, 1)]);
-        client.node.say([uncommitted]);
+        client.node.request([uncommitted]);
         let confirm = Confirm { first: 1, last: 1, offset: Some(Offset(2)) };
         assert_eq!(client.fail_over(), [ToChannel::Confirmed(QUEUE, vec![confirm])]);
         assert_eq!(client.publish(produced(1, 1)), Ok(Some(2)), "a repeat gets its original offset");
@@ -270,7 +270,7 @@ impl Client {
     fn store_all(&mut self, requests: impl Iterator<Item = NamedRequest>) -> usize {
         let (connection, channel) = CHANNEL;
         let local = |(request, named)| Local::Named { connection, channel, request, named: Box::new(named) };
-        let events = [self.node.say((100..).zip(requests).map(local)), self.node.sync()].concat();
+        let events = [self.node.request((100..).zip(requests).map(local)), self.node.sync()].concat();
         events.iter().filter(|event| matches!(event, ToChannel::Named { answer: NamedAnswer::Stored, .. })).count()
     }
 }

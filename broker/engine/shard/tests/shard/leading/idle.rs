@@ -10,7 +10,7 @@ fn idle(node: &mut Node) {
 }
 
 #[test]
-fn a_sleeping_queue_knows_what_is_held_and_tells_its_status() {
+fn a_sleeping_queue_keeps_its_unacknowledged_messages_and_reports_its_status() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     let a = node.get(1);
@@ -19,7 +19,7 @@ fn a_sleeping_queue_knows_what_is_held_and_tells_its_status() {
     idle(&mut node);
     assert_eq!([node.status(), node.status()], [status.clone(), status]);
     assert_eq!(node.shard.asleep(), 1);
-    node.say([Local::Return(vec![a]), Local::Get(key(2))]);
+    node.request([Local::Return(vec![a]), Local::Get(key(2))]);
     assert_eq!(found(&node.sync()), Some((a, true, "a".into())));
 }
 
@@ -34,7 +34,7 @@ fn the_scrubber_does_not_wake_a_sleeping_queue() {
 }
 
 #[test]
-fn the_status_of_a_sleeping_queue_follows_the_lease_and_what_wakes_it() {
+fn the_status_of_a_sleeping_queue_reflects_the_lease_and_new_input() {
     let mut node = Node::new();
     idle(&mut node);
     assert_eq!(node.status().ready, 0);
@@ -67,8 +67,8 @@ fn a_publish_wakes_the_queue_for_its_consumer() {
     idle(&mut node);
     assert_eq!(node.shard.asleep(), 1);
     let publish = node.publishing(&[b"a"]);
-    node.say([publish]);
-    assert!(node.sync().iter().any(|heard| matches!(heard, ToChannel::Deliver { .. })));
+    node.request([publish]);
+    assert!(node.sync().iter().any(|replies| matches!(replies, ToChannel::Deliver { .. })));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn an_idle_empty_queue_releases_its_log_if_that_is_worth_a_checkpoint() {
         let held = node.get(1);
         idle(&mut node);
         assert_eq!(node.status().checkpoint, 0, "its message is live");
-        node.say([Local::Settle(vec![held], SettleReason::Acked)]);
+        node.request([Local::Settle(vec![held], SettleReason::Acked)]);
         idle(&mut node);
         let status = node.status();
         assert_eq!(status.checkpoint, if is_worth { status.log.0 } else { 0 });

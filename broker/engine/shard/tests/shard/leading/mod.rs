@@ -26,13 +26,13 @@ fn a_get_after_a_return_finds_the_message_at_its_place() {
     // Both in one turn, as if from one read of the socket. The second time, the first return is
     // committed already.
     for number in 2..4 {
-        let heard = node.say([Local::Return(vec![a]), Local::Get(key(number))]);
-        assert_eq!(heard, [], "the return is not committed yet");
+        let replies = node.request([Local::Return(vec![a]), Local::Get(key(number))]);
+        assert_eq!(replies, [], "the return is not committed yet");
         assert_eq!(found(&node.sync()), Some((a, true, Bytes::from_static(b"a"))));
     }
     // The get comes a turn later.
-    assert_eq!(node.say([Local::Return(vec![a])]), []);
-    assert_eq!(node.say([Local::Get(key(4))]), []);
+    assert_eq!(node.request([Local::Return(vec![a])]), []);
+    assert_eq!(node.request([Local::Get(key(4))]), []);
     assert_eq!(found(&node.sync()), Some((a, true, Bytes::from_static(b"a"))));
 }
 
@@ -47,27 +47,27 @@ fn a_returned_message_is_read_again_however_many_bodies_are_kept() {
     }
     node.publish(&[b"b"]);
     let returned = [Offset(1_001), Offset(1_002)];
-    node.say([Local::Return(returned.to_vec())]);
+    node.request([Local::Return(returned.to_vec())]);
     node.sync();
     assert_eq!([node.get(3_001), node.get(3_002)], returned);
 }
 
 #[test]
-fn a_count_and_a_purge_after_a_return_know_of_it() {
+fn a_count_and_a_purge_include_an_earlier_return() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     let a = node.get(1);
-    assert_eq!(node.say([count(2)]), [counted(2, 1)]);
-    assert_eq!(node.say([Local::Return(vec![a]), count(3)]), []);
+    assert_eq!(node.request([count(2)]), [counted(2, 1)]);
+    assert_eq!(node.request([Local::Return(vec![a]), count(3)]), []);
     assert_eq!(node.sync(), [counted(3, 2)]);
     let a = node.get(4);
     let purge = Local::Purge { connection: CHANNEL.0, channel: CHANNEL.1, request: 5 };
-    node.say([Local::Return(vec![a]), purge]);
+    node.request([Local::Return(vec![a]), purge]);
     assert_eq!(node.sync(), [ToChannel::Purged { request: 5, messages: 2 }]);
 }
 
 #[test]
-fn an_answer_is_unsaid_when_the_lease_was_lost_on_its_way_out() {
+fn a_reply_is_withdrawn_if_the_lease_expires_before_it_is_sent() {
     let empty = |reply: &ToChannel| matches!(reply, ToChannel::Got { get: 2, found: None, .. });
     for (question, answer) in [(Local::Get(key(2)), 0), (count(3), 1)] {
         let mut node = Node::new();
@@ -78,10 +78,10 @@ fn an_answer_is_unsaid_when_the_lease_was_lost_on_its_way_out() {
         // The client has nothing else under way, and the queue is idle.
         node.shard.lease_lost(node.now, &mut effects);
         assert_eq!(effects.replies.len(), 0, "{:?}", effects.replies);
-        let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000))]);
-        heard.append(&mut node.turn([Input::Tick]));
-        let answers = [heard.iter().any(empty), heard.contains(&counted(3, 0))];
-        assert!(answers[answer], "{heard:?}");
+        let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000))]);
+        replies.append(&mut node.turn([Input::Tick]));
+        let answers = [replies.iter().any(empty), replies.contains(&counted(3, 0))];
+        assert!(answers[answer], "{replies:?}");
     }
 }
 
@@ -92,7 +92,7 @@ fn withdrawn_deliveries_free_their_place_in_the_window() {
     node.publish(&[vec![0; 1 << 20].leak()]);
     node.publish(&[vec![0; 1 << 20].leak()]);
     let first = node.get(1);
-    node.say([Local::Settle(vec![first], SettleReason::Acked)]);
+    node.request([Local::Settle(vec![first], SettleReason::Acked)]);
     node.sync();
     let (mut effects, clock) = (Effects::default(), node.clock());
     let consume = Local::Consume { spec: ConsumerSpec::new(key(2)), cancel_on_failover: false };
@@ -100,9 +100,9 @@ fn withdrawn_deliveries_free_their_place_in_the_window() {
     let is_delivery = |reply: &ToChannel| matches!(reply, ToChannel::Deliver { .. });
     assert!(effects.replies.iter().any(|(_, _, reply)| is_delivery(reply)));
     node.shard.lease_lost(node.now, &mut effects);
-    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
-    heard.extend(node.sync());
-    assert!(heard.iter().any(is_delivery));
+    let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    replies.extend(node.sync());
+    assert!(replies.iter().any(is_delivery));
 }
 
 #[test]
@@ -118,13 +118,13 @@ fn a_withdrawn_delivery_is_neither_overtaken_nor_counted() {
     );
     node.shard.lease_lost(node.now, &mut effects);
     node.publish(&[b"c"]);
-    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
-    heard.extend(node.sync());
+    let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    replies.extend(node.sync());
     let delivery = |reply: &ToChannel| match reply {
         ToChannel::Deliver { offset, redelivered, .. } => Some((offset.0, *redelivered)),
         _ => None,
     };
-    assert_eq!(heard.iter().filter_map(delivery).collect::<Vec<_>>(), [(1, false), (2, false)]);
+    assert_eq!(replies.iter().filter_map(delivery).collect::<Vec<_>>(), [(1, false), (2, false)]);
 }
 
 #[test]
@@ -135,9 +135,9 @@ fn a_withdrawn_get_is_neither_overtaken_nor_counted() {
     let (mut effects, clock) = (Effects::default(), node.clock());
     node.shard.turn(clock, [Input::Local(QUEUE, Local::Get(key(2)))], &mut effects);
     node.shard.lease_lost(node.now, &mut effects);
-    let mut heard = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
-    heard.extend(node.sync());
-    assert!(matches!(heard[..], [ToChannel::Got { found: Some((Offset(1), false, ..)), .. }]), "{heard:?}");
+    let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
+    replies.extend(node.sync());
+    assert!(matches!(replies[..], [ToChannel::Got { found: Some((Offset(1), false, ..)), .. }]), "{replies:?}");
 }
 
 #[test]
@@ -145,14 +145,14 @@ fn a_late_message_of_the_mover_does_not_bring_a_deleted_queue_back() {
     let mut node = Node::new();
     node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)])]);
     assert_eq!(
-        node.say([Local::Get(key(2)), count(3)]),
+        node.request([Local::Get(key(2)), count(3)]),
         [ToChannel::Gone { request: 2 }, ToChannel::Gone { request: 3 }]
     );
     assert_eq!(node.shard.queues(), []);
 }
 
 #[test]
-fn a_question_does_not_wait_for_a_publish_that_was_there_already() {
+fn a_query_does_not_wait_for_a_duplicate_publish() {
     let mut node = Node::new();
     node.publish(&[b"a"]);
     // The publish is repeated, as after a change of leader. It does not get into another entry.
@@ -160,33 +160,33 @@ fn a_question_does_not_wait_for_a_publish_that_was_there_already() {
     let session = Session::new(ME, CHANNEL.0, CHANNEL.1, 0);
     let message = Message { body: Bytes::from_static(b"a"), ..Message::default() };
     let again = Local::Publish { session, messages: [(1, message)].into_iter().collect() };
-    let mut heard = node.say([again, count(2)]);
-    heard.append(&mut node.turn([Input::Tick]));
-    heard.append(&mut node.sync());
-    assert!(heard.contains(&counted(2, 1)), "{heard:?}");
+    let mut replies = node.request([again, count(2)]);
+    replies.append(&mut node.turn([Input::Tick]));
+    replies.append(&mut node.sync());
+    assert!(replies.contains(&counted(2, 1)), "{replies:?}");
 }
 
 #[test]
-fn a_question_waits_for_the_returns_before_it_only() {
+fn a_query_waits_only_for_earlier_returns() {
     let mut settings = crate::settings();
     settings.replica.gather_bytes = 0;
     let mut node = Node::with(settings);
     node.publish(&[b"a", b"b", b"c"]);
     let (a, b) = (node.get(1), node.get(2));
-    assert_eq!(node.say([Local::Return(vec![a]), count(3)]), []);
+    assert_eq!(node.request([Local::Return(vec![a]), count(3)]), []);
     let first = node.ticket;
-    assert_eq!(node.say([Local::Return(vec![b])]), []);
+    assert_eq!(node.request([Local::Return(vec![b])]), []);
     assert!(node.ticket > first, "the second return is another entry");
     assert_eq!(node.turn([Input::Persisted(first)]), [counted(3, 2)], "of the second nothing is known yet");
 }
 
 #[test]
-fn a_question_waits_for_publishes_that_wait_for_their_entry() {
+fn a_query_waits_for_publishes_in_an_unsealed_entry() {
     let mut node = Node::new();
     let (first, second) = (node.publishing(&[b"a"]), node.publishing(&[b"b"]));
-    node.say([first]);
+    node.request([first]);
     let ticket = node.ticket;
-    assert_eq!(node.say([second, count(3)]), []);
+    assert_eq!(node.request([second, count(3)]), []);
     assert_eq!(node.ticket, ticket, "it shares an entry with what comes until the first is committed");
     assert!(!node.turn([Input::Persisted(ticket)]).contains(&counted(3, 1)));
     assert!(node.sync().contains(&counted(3, 2)));
@@ -194,10 +194,10 @@ fn a_question_waits_for_publishes_that_wait_for_their_entry() {
 
 /// §4.1: the last messages before a publisher pauses do not wait for later ones.
 #[test]
-fn the_pause_before_an_entry_ends_by_itself() {
+fn an_entry_is_sealed_after_the_gather_delay_without_further_input() {
     let mut node = Node::new();
     let (first, second) = (node.publishing(&[b"a"]), node.publishing(&[b"b"]));
-    node.say([first]);
+    node.request([first]);
     let ticket = node.ticket;
     node.turn([Input::Local(QUEUE, second), Input::Persisted(ticket)]);
     assert_eq!(node.ticket, ticket, "its publisher did not wait for the first one either");
@@ -208,7 +208,7 @@ fn the_pause_before_an_entry_ends_by_itself() {
 }
 
 #[test]
-fn a_new_leader_knows_about_how_many_bytes_it_inherits() {
+fn a_new_leader_estimates_the_inherited_bytes() {
     let mut node = Node::new();
     node.publish(&[b"four", b"four", b"four"]);
     let first = node.get(1);
@@ -220,13 +220,13 @@ fn a_new_leader_knows_about_how_many_bytes_it_inherits() {
     // Later messages count with their real size.
     node.publish(&[b"forty-two"]);
     assert_eq!(node.status().bytes, 21);
-    node.say([Local::Settle(vec![first], SettleReason::Acked)]);
+    node.request([Local::Settle(vec![first], SettleReason::Acked)]);
     // Acknowledgements alone wait for something else to share an entry with.
     node.wait(10_000);
     assert_eq!(node.status().bytes, 17);
     for number in 2..5 {
         let offset = node.get(number);
-        node.say([Local::Settle(vec![offset], SettleReason::Acked)]);
+        node.request([Local::Settle(vec![offset], SettleReason::Acked)]);
         node.wait(10_000);
     }
     assert_eq!(node.status().bytes, 0);
@@ -237,8 +237,8 @@ fn a_get_after_an_ack_waits_for_nothing() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     let a = node.get(1);
-    let heard = node.say([Local::Settle(vec![a], SettleReason::Acked), Local::Get(key(2))]);
-    assert_eq!(found(&heard).map(|(_, _, body)| body), Some(Bytes::from_static(b"b")));
+    let replies = node.request([Local::Settle(vec![a], SettleReason::Acked), Local::Get(key(2))]);
+    assert_eq!(found(&replies).map(|(_, _, body)| body), Some(Bytes::from_static(b"b")));
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn a_queue_whose_last_consumer_died_with_its_node_deletes_itself() {
 }
 
 #[test]
-fn a_later_boot_of_the_consumers_node_deletes_the_queue_at_once() {
+fn a_restart_of_the_consumers_node_deletes_the_queue_immediately() {
     let mut node = Node::new();
     node.peer_consumes();
     node.turn([Input::Registered(PEER.node, Boot(2))]);
@@ -261,7 +261,7 @@ fn a_later_boot_of_the_consumers_node_deletes_the_queue_at_once() {
 
 /// With a new disk, a node's boots are counted from 1 again.
 #[test]
-fn a_node_with_another_disk_is_heard_from_its_first_boot_on() {
+fn a_node_with_a_new_disk_is_accepted_from_its_first_boot() {
     let mut node = Node::new();
     node.turn([Input::Registered(PEER.node, Boot(7))]);
     node.turn([Input::Registered(PEER.node, PEER.boot)]);
@@ -312,7 +312,7 @@ fn closed(version: u64, messages: u64) -> Option<Closing> {
 }
 
 #[test]
-fn a_queue_is_closed_only_as_it_was_asked_for() {
+fn a_queue_is_closed_only_if_the_conditions_hold() {
     let mut node = Node::new();
     node.publish(&[b"a"]);
     assert_eq!(node.close(false, true), Some(Closing::NotEmpty));
@@ -321,14 +321,14 @@ fn a_queue_is_closed_only_as_it_was_asked_for() {
     assert_eq!(node.close(true, true), Some(Closing::InUse));
     assert_eq!(node.close(false, true), closed(1, 0), "what is held is not counted, as in RabbitMQ");
     node.turn([entry(1, 2)]);
-    node.say([Local::Return(vec![a]), Local::Cancel(key(2))]);
+    node.request([Local::Return(vec![a]), Local::Cancel(key(2))]);
     node.sync();
     assert_eq!(node.close(true, false), closed(2, 1));
 }
 
 /// Uncommitted messages count, as they will be in the queue.
 #[test]
-fn a_queue_is_not_empty_while_something_is_on_its_way_into_the_log() {
+fn a_queue_with_uncommitted_publishes_is_not_empty() {
     let mut node = Node::new();
     let publish = node.publishing(&[b"a"]);
     let publish = match publish {
@@ -345,23 +345,23 @@ fn a_queue_is_not_empty_while_something_is_on_its_way_into_the_log() {
     };
     node.turn([Input::Peer { from: PEER, messages: publish.into() }]);
     let (connection, channel) = CHANNEL;
-    let heard = node.say([Local::Close { connection, channel, request: 0, if_unused: false, if_empty: true }]);
-    assert_eq!(heard, [ToChannel::Closed { request: 0, closing: Closing::NotEmpty }]);
+    let replies = node.request([Local::Close { connection, channel, request: 0, if_unused: false, if_empty: true }]);
+    assert_eq!(replies, [ToChannel::Closed { request: 0, closing: Closing::NotEmpty }]);
 }
 
 #[test]
-fn nothing_comes_into_a_closed_queue_until_its_entry_changes() {
+fn a_closed_queue_accepts_nothing_until_its_catalog_entry_changes() {
     let mut node = Node::new();
     assert_eq!(node.close(true, true), closed(1, 0));
     let publish = node.publishing(&[b"a"]);
-    assert_eq!(node.say([publish]), []);
+    assert_eq!(node.request([publish]), []);
     assert_eq!(node.sync(), []);
     assert_eq!(node.consume(1), []);
     assert_eq!(node.log.len(), 1, "only the epoch's start is in the log");
     assert_eq!(node.close(true, true), closed(1, 0), "asked again it is the same");
     // The queue was not deleted, so the publish is repeated and the consumer served.
-    let heard = node.turn([entry(1, 2)]);
-    assert_eq!(heard, [ToChannel::Consuming { consumer: 1, attached: true }]);
+    let replies = node.turn([entry(1, 2)]);
+    assert_eq!(replies, [ToChannel::Consuming { consumer: 1, attached: true }]);
     node.wait(2 * crate::settings().resend_after);
     assert_eq!(node.close(false, true), closed(2, 0), "it was delivered");
     let totals = node.status().totals;
@@ -369,7 +369,7 @@ fn nothing_comes_into_a_closed_queue_until_its_entry_changes() {
 }
 
 #[test]
-fn a_queue_that_stays_closed_asks_for_another_entry() {
+fn a_queue_that_stays_closed_requests_a_new_catalog_version() {
     let mut node = Node::new();
     assert_eq!(node.close(true, true), closed(1, 0));
     node.wait(9_000_000);
@@ -383,14 +383,14 @@ fn a_queue_that_stays_closed_asks_for_another_entry() {
 }
 
 #[test]
-fn a_deleted_queue_nacks_what_came_while_it_was_closed() {
+fn a_deleted_queue_nacks_publishes_that_arrived_while_it_was_closed() {
     let mut node = Node::new();
     assert_eq!(node.close(true, true), closed(1, 0));
     let publish = node.publishing(&[b"a"]);
-    node.say([publish]);
+    node.request([publish]);
     node.consume(5);
-    let heard = node.turn([Input::Deleted(QUEUE)]);
-    assert_eq!(heard, [ToChannel::Refused(QUEUE, vec![(1, 1)]), ToChannel::Gone { request: 5 }]);
+    let replies = node.turn([Input::Deleted(QUEUE)]);
+    assert_eq!(replies, [ToChannel::Refused(QUEUE, vec![(1, 1)]), ToChannel::Gone { request: 5 }]);
 }
 
 /// The connection of another site's link.
@@ -413,14 +413,14 @@ impl Node {
             flow: None,
             selector: None,
         };
-        self.say([Local::Consume { spec, cancel_on_failover: false }])
+        self.request([Local::Consume { spec, cancel_on_failover: false }])
     }
 
     fn link_breaks(&mut self) -> Vec<ToChannel> {
         let session = Session::new(ME, LINK, CHANNEL.1, 0);
-        let mut heard = self.say([Local::ChannelClosed { session }]);
-        heard.append(&mut self.sync());
-        heard
+        let mut replies = self.request([Local::ChannelClosed { session }]);
+        replies.append(&mut self.sync());
+        replies
     }
 
     fn reserved(&mut self) -> Vec<(String, u64, bool)> {
@@ -430,8 +430,8 @@ impl Node {
 }
 
 /// The deliveries to consumers: consumer, offset, and the reservation's number if there is one.
-fn given(heard: &[ToChannel]) -> Vec<(u64, u64, Option<u64>)> {
-    let delivered = heard.iter().filter_map(|event| match event {
+fn given(replies: &[ToChannel]) -> Vec<(u64, u64, Option<u64>)> {
+    let delivered = replies.iter().filter_map(|event| match event {
         ToChannel::Deliver { consumer, offset, reservation, .. } => {
             Some((*consumer, offset.0, reservation.map(|to| to.number)))
         }
@@ -444,7 +444,7 @@ const EPOCH: u64 = 1 << 40;
 
 /// §4.9: once a message is reserved for a site, nobody else gets it until the site has settled it.
 #[test]
-fn a_reserved_message_is_its_sites_whatever_fails() {
+fn a_reservation_survives_link_failures_and_failovers() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b", b"c"]);
     assert_eq!(given(&node.link(1, "paris", 2)), [], "nothing is committed yet");
@@ -453,21 +453,21 @@ fn a_reserved_message_is_its_sites_whatever_fails() {
     assert_eq!((status.ready, status.unacked, status.consumers), (1, 2, 0), "a link is no consumer");
     assert_eq!(given(&node.link_breaks()), []);
     assert_eq!(node.reserved(), [("paris".to_owned(), 2, false)]);
-    let mut heard = node.consume(2);
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(2, 2, None)]);
+    let mut replies = node.consume(2);
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(2, 2, None)]);
     // Nobody gets the reserved messages: no other site, and nobody in the next epoch or after a
     // purge.
     let purge = Local::Purge { connection: CHANNEL.0, channel: CHANNEL.1, request: 5 };
-    heard = node.say([purge]);
-    heard.append(&mut node.link(3, "rome", 9));
-    heard.append(&mut node.turn([elected(2)]));
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), []);
-    heard = node.link(4, "paris", 9);
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(4, 0, Some(EPOCH)), (4, 1, Some(EPOCH + 1))], "under their numbers");
-    node.say([Local::Settle(vec![Offset(0), Offset(1)], SettleReason::Acked)]);
+    replies = node.request([purge]);
+    replies.append(&mut node.link(3, "rome", 9));
+    replies.append(&mut node.turn([elected(2)]));
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), []);
+    replies = node.link(4, "paris", 9);
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(4, 0, Some(EPOCH)), (4, 1, Some(EPOCH + 1))], "under their numbers");
+    node.request([Local::Settle(vec![Offset(0), Offset(1)], SettleReason::Acked)]);
     node.sync();
     node.wait(100_000);
     assert_eq!(node.status().unacked, 1);
@@ -476,41 +476,41 @@ fn a_reserved_message_is_its_sites_whatever_fails() {
 }
 
 #[test]
-fn what_a_link_gives_back_unused_is_anybodys_again() {
+fn a_message_that_a_link_returns_unused_is_reclaimed() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     node.link(1, "paris", 2);
     node.sync();
-    let mut heard =
-        node.say([Local::Cancel(ConsumerKey { connection: LINK, ..key(1) }), Local::Return(vec![Offset(1)])]);
-    heard.append(&mut node.consume(2));
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(2, 1, None)]);
+    let mut replies =
+        node.request([Local::Cancel(ConsumerKey { connection: LINK, ..key(1) }), Local::Return(vec![Offset(1)])]);
+    replies.append(&mut node.consume(2));
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(2, 1, None)]);
     assert_eq!(given(&node.link_breaks()), []);
     assert_eq!(node.reserved(), [("paris".to_owned(), 1, false)]);
     // The next link cannot know what the first one did with the other message.
-    heard = node.link(3, "paris", 2);
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(3, 0, Some(EPOCH))]);
-    node.say([Local::Cancel(ConsumerKey { connection: LINK, ..key(3) }), Local::Return(vec![Offset(0)])]);
+    replies = node.link(3, "paris", 2);
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(3, 0, Some(EPOCH))]);
+    node.request([Local::Cancel(ConsumerKey { connection: LINK, ..key(3) }), Local::Return(vec![Offset(0)])]);
     assert_eq!(given(&node.sync()), []);
     assert_eq!(node.reserved(), [("paris".to_owned(), 1, false)]);
 }
 
 #[test]
-fn what_no_link_was_given_yet_is_taken_back_when_the_last_one_goes() {
+fn unsent_reservations_are_reclaimed_when_the_last_link_detaches() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     node.link(1, "paris", 1);
     node.link_breaks();
     assert_eq!(node.reserved(), []);
-    let mut heard = node.consume(2);
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(2, 0, None), (2, 1, None)]);
+    let mut replies = node.consume(2);
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(2, 0, None), (2, 1, None)]);
 }
 
 #[test]
-fn what_a_lost_site_had_is_anybodys_again() {
+fn the_reservations_of_a_lost_site_are_reclaimed() {
     let mut node = Node::new();
     node.publish(&[b"a"]);
     node.link(1, "paris", 1);
@@ -520,36 +520,36 @@ fn what_a_lost_site_had_is_anybodys_again() {
     assert_eq!(node.reserved(), [("paris".to_owned(), 1, true)], "not while its link is there");
     node.link_breaks();
     assert_eq!(node.reserved(), []);
-    let mut heard = node.consume(2);
-    heard.append(&mut node.sync());
-    assert_eq!(given(&heard), [(2, 0, None)]);
+    let mut replies = node.consume(2);
+    replies.append(&mut node.sync());
+    assert_eq!(given(&replies), [(2, 0, None)]);
 }
 
 #[test]
-fn a_barrier_waits_for_what_was_said_before_and_for_what_crossed_it() {
+fn a_barrier_waits_for_earlier_requests_and_for_deliveries_in_flight() {
     let mut node = Node::new();
     let barrier = |request| Local::Barrier { connection: CHANNEL.0, channel: CHANNEL.1, request };
     let message = node.publishing(&[b"a"]);
-    assert_eq!(node.say([message, barrier(1)]), []);
+    assert_eq!(node.request([message, barrier(1)]), []);
     assert!(node.sync().contains(&counted(1, 1)));
     let a = node.get(2);
-    assert_eq!(node.say([Local::Return(vec![a]), barrier(3)]), []);
+    assert_eq!(node.request([Local::Return(vec![a]), barrier(3)]), []);
     assert_eq!(node.sync(), [counted(3, 1)]);
 }
 
 #[test]
-fn nothing_is_said_of_a_closed_queue_until_it_is_gone_or_open() {
+fn queries_to_a_closed_queue_wait_until_it_is_deleted_or_reopened() {
     let mut node = Node::new();
     assert!(matches!(node.close(true, true), Some(Closing::Closed { .. })));
-    assert_eq!(node.say([count(1), Local::Get(key(2))]), []);
-    let heard = node.turn([Input::Deleted(QUEUE)]);
-    assert!(heard.contains(&ToChannel::Gone { request: 1 }) && heard.contains(&ToChannel::Gone { request: 2 }));
+    assert_eq!(node.request([count(1), Local::Get(key(2))]), []);
+    let replies = node.turn([Input::Deleted(QUEUE)]);
+    assert!(replies.contains(&ToChannel::Gone { request: 1 }) && replies.contains(&ToChannel::Gone { request: 2 }));
 }
 
 /// Consumers may have had a message after the backup was made from which it comes back. Later leaders
 /// say so, too, and one that has not served the queue yet.
 #[test]
-fn what_comes_back_from_a_backup_says_that_it_may_have_been_delivered() {
+fn restored_messages_are_marked_as_redelivered() {
     for (before, epoch) in [(1, 1), (1, 2), (2, 2)] {
         let mut node = Node::new();
         if before > 1 {
@@ -559,15 +559,15 @@ fn what_comes_back_from_a_backup_says_that_it_may_have_been_delivered() {
         let home = warren_message::RemoteQueue { cluster: 8, name: 9, queue: 3 };
         let properties = origin::write(&home, &Bytes::from_static(&[0, 0]), 0, 0);
         let message = Message { properties, body: Bytes::from_static(b"old"), ..Message::default() };
-        node.say([Local::Publish { session, messages: vec![(1, message)] }]);
+        node.request([Local::Publish { session, messages: vec![(1, message)] }]);
         node.sync();
         if epoch > before {
             node.turn([elected(epoch)]);
             node.sync();
         }
-        let mut heard = node.say([Local::Get(key(1))]);
-        heard.append(&mut node.sync());
-        assert_eq!(found(&heard), Some((Offset(0), true, Bytes::from_static(b"old"))), "epochs {before}, {epoch}");
+        let mut replies = node.request([Local::Get(key(1))]);
+        replies.append(&mut node.sync());
+        assert_eq!(found(&replies), Some((Offset(0), true, Bytes::from_static(b"old"))), "epochs {before}, {epoch}");
     }
 }
 
@@ -582,7 +582,7 @@ fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
             let Local::Publish { messages, .. } = &mut publish else { panic!("{publish:?}") };
             let sequence = warren_amqp::Sequence { session, number: 1, floor: 1 };
             messages[0].1.properties = sequence.write(&Bytes::from_static(&[0, 0]), &mut Default::default());
-            node.say([publish]);
+            node.request([publish]);
             node.sync();
         }
         node.shard.replica(QUEUE).unwrap().queue_state().live().len()

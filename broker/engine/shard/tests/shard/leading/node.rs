@@ -76,14 +76,14 @@ impl Node {
         effects.replies.into_iter().map(|(_, _, reply)| reply).collect()
     }
 
-    pub(super) fn say(&mut self, locals: impl IntoIterator<Item = Local>) -> Vec<ToChannel> {
+    pub(super) fn request(&mut self, locals: impl IntoIterator<Item = Local>) -> Vec<ToChannel> {
         self.turn(locals.into_iter().map(|local| Input::Local(QUEUE, local)).collect::<Vec<_>>())
     }
 
     /// Syncs all writes and answers all reads until nothing more happens. Returns what the clients
     /// are told.
     pub(super) fn sync(&mut self) -> Vec<ToChannel> {
-        let mut heard = Vec::new();
+        let mut replies = Vec::new();
         let (mut synced, mut rounds) = (0, 0);
         while synced < self.ticket || !self.reads.is_empty() {
             synced = self.ticket;
@@ -94,14 +94,14 @@ impl Node {
                 let entries = self.log[first.0 as usize - 1..].to_vec();
                 inputs.push(Input::Read { request, entries });
             }
-            heard.append(&mut self.turn(inputs));
+            replies.append(&mut self.turn(inputs));
         }
-        heard
+        replies
     }
 
     pub(super) fn publish(&mut self, bodies: &[&'static [u8]]) {
         let message = self.publishing(bodies);
-        self.say([message]);
+        self.request([message]);
         self.sync();
     }
 
@@ -117,22 +117,24 @@ impl Node {
     pub(super) fn consume(&mut self, number: u64) -> Vec<ToChannel> {
         let (key, tag) = (key(number), Bytes::new());
         let spec = ConsumerSpec { tag, ..ConsumerSpec::new(key) };
-        self.say([Local::Consume { spec, cancel_on_failover: false }])
+        self.request([Local::Consume { spec, cancel_on_failover: false }])
     }
 
     /// The leader's part of `queue.delete`.
     pub(super) fn close(&mut self, if_unused: bool, if_empty: bool) -> Option<Closing> {
         let (connection, channel) = CHANNEL;
-        let mut heard = self.say([Local::Close { connection, channel, request: 0, if_unused, if_empty }]);
-        heard.append(&mut self.sync());
-        heard.iter().find_map(|event| if let ToChannel::Closed { closing, .. } = event { Some(*closing) } else { None })
+        let mut replies = self.request([Local::Close { connection, channel, request: 0, if_unused, if_empty }]);
+        replies.append(&mut self.sync());
+        replies
+            .iter()
+            .find_map(|event| if let ToChannel::Closed { closing, .. } = event { Some(*closing) } else { None })
     }
 
     /// Gets a message. The queue must not be empty.
     pub(super) fn get(&mut self, number: u64) -> Offset {
-        let mut heard = self.say([Local::Get(key(number))]);
-        heard.append(&mut self.sync());
-        found(&heard).unwrap_or_else(|| panic!("nothing was found: {heard:?}")).0
+        let mut replies = self.request([Local::Get(key(number))]);
+        replies.append(&mut self.sync());
+        found(&replies).unwrap_or_else(|| panic!("nothing was found: {replies:?}")).0
     }
 
     /// Lets time pass, with ticks and syncs.
@@ -202,8 +204,8 @@ pub(super) fn entry(epoch: u64, version: u64) -> Input {
 }
 
 /// What a get has found, if it found a message.
-pub(super) fn found(heard: &[ToChannel]) -> Option<(Offset, bool, Bytes)> {
-    heard.iter().find_map(|event| match event {
+pub(super) fn found(replies: &[ToChannel]) -> Option<(Offset, bool, Bytes)> {
+    replies.iter().find_map(|event| match event {
         ToChannel::Got { found: Some((offset, redelivered, message, _)), .. } => {
             Some((*offset, *redelivered, message.body.clone()))
         }

@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     fn request(&mut self, request: Local) -> Vec<u64> {
-        delivered([self.node.say([request]), self.node.sync()].concat())
+        delivered([self.node.request([request]), self.node.sync()].concat())
     }
 
     fn consume(&mut self) -> Vec<u64> {
@@ -76,9 +76,9 @@ impl Cluster {
     }
 }
 
-fn delivered(heard: Vec<ToChannel>) -> Vec<u64> {
+fn delivered(replies: Vec<ToChannel>) -> Vec<u64> {
     let offset = |event| if let ToChannel::Deliver { offset, .. } = event { Some(offset.0) } else { None };
-    heard.into_iter().filter_map(offset).collect()
+    replies.into_iter().filter_map(offset).collect()
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -
             (node.published, Message { properties, body, ..Message::default() })
         };
         let messages = (0..PER_ENTRY).map(message).collect();
-        node.say(Local::Publish { session: Session::new(ME, 1, 1, 0), messages });
+        node.request(Local::Publish { session: Session::new(ME, 1, 1, 0), messages });
     }
     node.elect();
     node.pass(3_000);
@@ -32,9 +32,9 @@ fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -
     node
 }
 
-fn offsets(heard: &[ToChannel]) -> Vec<Offset> {
+fn offsets(replies: &[ToChannel]) -> Vec<Offset> {
     let offset = |event: &ToChannel| if let ToChannel::Deliver { offset, .. } = event { Some(*offset) } else { None };
-    heard.iter().filter_map(offset).collect()
+    replies.iter().filter_map(offset).collect()
 }
 
 impl Node {
@@ -53,19 +53,19 @@ impl Node {
     fn drain(&mut self) -> Vec<Offset> {
         let (key, mut all) = (self.key(), Vec::new());
         let spec = ConsumerSpec { prefetch: 50, ..ConsumerSpec::new(key) };
-        let mut heard = self.say(Local::Consume { spec, cancel_on_failover: false });
+        let mut replies = self.request(Local::Consume { spec, cancel_on_failover: false });
         while all.len() < MESSAGES {
-            if offsets(&heard).is_empty() {
+            if offsets(&replies).is_empty() {
                 // Acknowledgements are gathered for a moment before they commit.
                 self.pass(100);
-                heard = std::mem::take(&mut self.heard);
+                replies = std::mem::take(&mut self.replies);
             }
-            let delivered = offsets(&heard);
+            let delivered = offsets(&replies);
             assert!(!delivered.is_empty(), "deliveries have stopped after {} messages", all.len());
             self.check_retained();
             all.extend(&delivered);
-            heard = self.say(Local::Written(key, delivered.len() as u32));
-            heard.extend(self.say(Local::Settle(delivered, SettleReason::Acked)));
+            replies = self.request(Local::Written(key, delivered.len() as u32));
+            replies.extend(self.request(Local::Settle(delivered, SettleReason::Acked)));
         }
         self.pass(100);
         assert_eq!(self.live(), 0);
@@ -133,15 +133,15 @@ fn messages_that_a_stuck_consumer_returns_are_read_in_batches() {
     let mut node = backlog(Rules::default(), MESSAGES, |_| plain());
     let key = node.key();
     let spec = ConsumerSpec { prefetch: 10_000, ..ConsumerSpec::new(key) };
-    let mut held = offsets(&node.say(Local::Consume { spec, cancel_on_failover: false }));
+    let mut held = offsets(&node.request(Local::Consume { spec, cancel_on_failover: false }));
     let mut written = 0;
     while written < held.len() {
         let count = held.len() - std::mem::replace(&mut written, held.len());
-        held.extend(offsets(&node.say(Local::Written(key, count as u32))));
+        held.extend(offsets(&node.request(Local::Written(key, count as u32))));
     }
     assert_eq!(held.len(), 10_000);
-    node.say(Local::Cancel(key));
-    node.say(Local::GiveBack(held));
+    node.request(Local::Cancel(key));
+    node.request(Local::GiveBack(held));
     node.drain();
     assert!(node.passes() <= 2.5, "{:.1} passes", node.passes());
 }
@@ -155,7 +155,7 @@ fn expiry_is_spread_over_turns_and_no_expired_message_is_delivered_meanwhile() {
     let dropped: u64 = node.discarded().iter().map(|(_, count)| count).sum();
     assert!(dropped > 0 && dropped < before, "{dropped} of {before} expired in one turn");
     node.pass(200);
-    assert_eq!((node.live(), offsets(&node.heard)), (0, vec![]));
+    assert_eq!((node.live(), offsets(&node.replies)), (0, vec![]));
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_backlog_whose_state_is_on_disk_behaves_the_same() {
             backlog(Rules { max_priority: 3, max_bytes: Some(1 << 40), groups, ..rules }, MESSAGES, everything);
         let (spilled, mut delivered) = (spilled_bytes(), Vec::new());
         while let Some((offset, ..)) = node.get() {
-            node.say(Local::Settle(vec![offset], SettleReason::Acked));
+            node.request(Local::Settle(vec![offset], SettleReason::Acked));
             node.pass(2);
             delivered.push(offset);
         }
@@ -224,8 +224,8 @@ fn a_purge_includes_the_messages_that_the_leader_is_still_reading() {
     let messages = vec![(node.published, Message { properties: plain(), ..Message::default() })];
     node.turn([Input::Local(QUEUE, Local::Publish { session: Session::new(ME, 1, 1, 0), messages })]);
     node.turn([Input::Persisted(node.ticket)]);
-    node.heard.clear();
-    node.say(Local::Purge { connection: 1, channel: 1, request: 1 });
+    node.replies.clear();
+    node.request(Local::Purge { connection: 1, channel: 1, request: 1 });
     node.pass(1_000);
     assert_eq!(node.live(), 0);
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_queue_that_nobody_uses_expires() {
+fn an_unused_queue_expires() {
     let mut node = Node::new(Rules { expires: Some(1_000), ..Rules::default() });
     node.pass(900);
     node.ready();
@@ -15,11 +15,11 @@ fn a_queue_that_nobody_uses_expires() {
 
 /// The queue never expires while it has consumers.
 #[test]
-fn a_queue_expires_that_long_after_its_last_consumer() {
+fn the_expiry_period_starts_when_the_last_consumer_leaves() {
     let mut node = Node::new(Rules { expires: Some(1_000), ..Rules::default() });
     let key = node.consume();
     node.pass(60_000);
-    node.say(Local::Cancel(key));
+    node.request(Local::Cancel(key));
     node.pass(900);
     assert_eq!(node.requests, []);
     node.pass(200);
@@ -31,8 +31,8 @@ fn only_one_consumer_is_active_and_the_next_takes_over() {
     let mut node = Node::new(Rules { single_active: true, ..Rules::default() });
     let specs = [node.consume(), node.consume()];
     let to = |node: &mut Node| -> Vec<u64> {
-        let heard = node.publish("m", &plain());
-        heard
+        let replies = node.publish("m", &plain());
+        replies
             .iter()
             .filter_map(|e| if let ToChannel::Deliver { consumer, .. } = e { Some(*consumer) } else { None })
             .collect()
@@ -41,19 +41,19 @@ fn only_one_consumer_is_active_and_the_next_takes_over() {
     assert_eq!(to(&mut node), [specs[0].number]);
     node.elect();
     assert_eq!(to(&mut node), [specs[0].number], "whoever has messages stays the one");
-    node.say(Local::Cancel(specs[0]));
+    node.request(Local::Cancel(specs[0]));
     assert_eq!(to(&mut node), [specs[1].number]);
 }
 
 /// The numbers of the consumers that get a new message, which they acknowledge.
 fn served(node: &mut Node) -> Vec<u64> {
-    let heard = node.publish("m", &plain());
+    let replies = node.publish("m", &plain());
     let acknowledge = |event| {
         let ToChannel::Deliver { consumer, offset, .. } = event else { return None };
-        node.say(Local::Settle(vec![offset], SettleReason::Acked));
+        node.request(Local::Settle(vec![offset], SettleReason::Acked));
         Some(consumer)
     };
-    heard.into_iter().filter_map(acknowledge).collect()
+    replies.into_iter().filter_map(acknowledge).collect()
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn an_idle_active_consumer_stays_active_under_every_new_leader() {
         node.pass(3_000);
         node.elect();
         assert_eq!(served(&mut node), [next.number]);
-        node.say(Local::Cancel(next));
+        node.request(Local::Cancel(next));
     }
 }
 
@@ -77,13 +77,13 @@ fn a_consumer_gets_no_more_than_its_share_and_its_channel_learns_of_the_backlog(
     let demand = |limit, has_backlog| ToChannel::Demand { consumer: key.number, limit, has_backlog };
     assert!(node.publish("a", &plain()).contains(&demand(0, true)));
     assert_eq!(node.publish("b", &plain()).len(), 1, "only the confirm");
-    let heard = node.say(Local::Share(key, share(1)));
-    assert!(matches!(&heard[..], [ToChannel::Deliver { .. }, last] if *last == demand(1, true)), "{heard:?}");
+    let replies = node.request(Local::Share(key, share(1)));
+    assert!(matches!(&replies[..], [ToChannel::Deliver { .. }, last] if *last == demand(1, true)), "{replies:?}");
     node.elect();
-    assert_eq!(node.heard.last(), Some(&demand(1, true)));
+    assert_eq!(node.replies.last(), Some(&demand(1, true)));
     assert_eq!(node.ready(), 1);
-    assert_eq!(node.say(Local::Share(key, share(5))).last(), Some(&demand(5, false)));
-    node.say(Local::Share(key, None));
+    assert_eq!(node.request(Local::Share(key, share(5))).last(), Some(&demand(5, false)));
+    node.request(Local::Share(key, None));
     node.publish_all(&["c"; 9]);
     assert_eq!(node.ready(), 0);
 }

@@ -26,7 +26,7 @@ impl Node {
             let annotations = Annotations { sender: Sender { origin, producer: None, history }, ..Default::default() };
             (sequence, Message { envelope: Envelope { annotations, ..Envelope::default() }.encode(), ..message(body) })
         });
-        assert!(!refused(&self.say(Local::Publish { session, messages: messages.collect() })));
+        assert!(!refused(&self.request(Local::Publish { session, messages: messages.collect() })));
     }
 
     fn follow(&mut self, bodies: &[&'static str], states: &[(u64, MessageState)]) {
@@ -34,7 +34,7 @@ impl Node {
         let saved = Some(SavedState { messages: states.iter().cloned().collect(), ..SavedState::default() });
         let update = Update { source: SOURCE, messages, settled: RangeSet::new(), state: None, saved };
         self.turn([Input::Follow(QUEUE, Box::new(update))]);
-        self.settle_down();
+        self.run_until_idle();
     }
 
     fn set_standby(&mut self, standby: bool) {
@@ -71,7 +71,7 @@ fn a_changed_limit_applies_to_restored_messages() {
 }
 
 #[test]
-fn a_restored_dead_letter_moves_on_or_goes_to_consumers_if_it_would_be_dropped() {
+fn a_restored_dead_letter_is_transferred_or_else_delivered() {
     let rejected = [("a", MessageState { leaving: Some(0), ..MessageState::default() })];
     let (mut with_exchange, mut without) = (Node::dead_lettering(rules()), Node::new(rules()));
     with_exchange.restore(&rejected);
@@ -99,7 +99,7 @@ fn a_site_that_steps_down_notes_the_dead_letters_in_transit() {
     node.mover = false;
     node.publish_all(&["a"]);
     let (offset, _) = node.get().unwrap();
-    node.say(Local::Settle(vec![offset], SettleReason::Rejected));
+    node.request(Local::Settle(vec![offset], SettleReason::Rejected));
     node.set_standby(true);
     let saved = SavedState::of(node.shard.replica(QUEUE).unwrap().queue_state());
     assert_eq!(saved.messages[&offset.0].leaving, Some(0));

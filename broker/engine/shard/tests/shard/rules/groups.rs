@@ -18,19 +18,19 @@ fn publish(node: &mut Node, bodies: &[&'static str]) -> Vec<ToChannel> {
         (node.published, Message { body: Bytes::from_static(body.as_bytes()), properties, ..Message::default() })
     };
     let messages = bodies.iter().map(message).collect();
-    node.say(Local::Publish { session: Session::new(ME, 1, 1, 0), messages })
+    node.request(Local::Publish { session: Session::new(ME, 1, 1, 0), messages })
 }
 
-fn delivered(heard: &[ToChannel]) -> Vec<String> {
+fn delivered(replies: &[ToChannel]) -> Vec<String> {
     let body = |event: &ToChannel| match event {
         ToChannel::Deliver { message, .. } => Some(String::from_utf8_lossy(&message.body).into_owned()),
         _ => None,
     };
-    heard.iter().filter_map(body).collect()
+    replies.iter().filter_map(body).collect()
 }
 
 fn ack(node: &mut Node, offset: u64) -> Vec<String> {
-    delivered(&node.say(Local::Settle(vec![Offset(offset)], SettleReason::Acked)))
+    delivered(&node.request(Local::Settle(vec![Offset(offset)], SettleReason::Acked)))
 }
 
 #[test]
@@ -39,14 +39,14 @@ fn a_message_waits_until_the_settle_of_its_predecessor_is_committed() {
         let mut node = Node::new(Rules { format_3, ..grouped() });
         node.consume();
         assert_eq!(delivered(&publish(&mut node, &["a1", "a2", "-1", "b1", "-2", "a3"])), ["a1", "-1", "b1", "-2"]);
-        node.heard.clear();
+        node.replies.clear();
         node.turn([Input::Local(QUEUE, Local::Settle(vec![Offset(0)], SettleReason::Acked))]);
-        assert_eq!(delivered(&node.heard), [""; 0]);
-        node.settle_down();
-        assert_eq!(delivered(&node.heard), ["a2"]);
-        node.heard.clear();
+        assert_eq!(delivered(&node.replies), [""; 0]);
+        node.run_until_idle();
+        assert_eq!(delivered(&node.replies), ["a2"]);
+        node.replies.clear();
         node.elect();
-        assert_eq!(delivered(&node.heard), [""; 0], "the claimed message still blocks its group");
+        assert_eq!(delivered(&node.replies), [""; 0], "the claimed message still blocks its group");
         assert_eq!((node.status().groups, ack(&mut node, 1)), (2, vec!["a3".to_owned()]));
     }
 }
@@ -66,12 +66,12 @@ fn a_retry_delay_blocks_only_its_group_also_on_the_next_leader() {
     let mut node = Node::new(Rules { retry, format_3: true, ..grouped() });
     node.consume();
     publish(&mut node, &["a1", "a2"]);
-    node.say(Local::Return(vec![Offset(0)]));
+    node.request(Local::Return(vec![Offset(0)]));
     node.elect();
-    assert_eq!(delivered(&node.heard), [""; 0]);
+    assert_eq!(delivered(&node.replies), [""; 0]);
     assert_eq!(delivered(&publish(&mut node, &["b1"])), ["b1"]);
     node.pass(1_100);
-    assert_eq!(delivered(&node.heard), ["a1"]);
+    assert_eq!(delivered(&node.replies), ["a1"]);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_message_that_is_requeued_forever_cannot_starve_other_groups() {
     let mut node = Node::new(grouped());
     node.consume_with(|spec| spec.prefetch = 1);
     publish(&mut node, &["a1", "a2", "b1"]);
-    let next: Vec<String> = (0..21).flat_map(|_| delivered(&node.say(Local::Return(vec![Offset(0)])))).collect();
+    let next: Vec<String> = (0..21).flat_map(|_| delivered(&node.request(Local::Return(vec![Offset(0)])))).collect();
     assert_eq!(next[19..], ["a1", "b1"]);
     assert_eq!(ack(&mut node, 2), ["a1"]);
 }
@@ -100,9 +100,9 @@ fn rules_enable_hold_and_disable_the_groups_of_a_backlog() {
     publish(&mut node, &["a1", "a2", "b1", "-1"]);
     let change = |node: &mut Node, rules| {
         node.rules = rules;
-        node.heard.clear();
+        node.replies.clear();
         node.catalog();
-        delivered(&node.heard)
+        delivered(&node.replies)
     };
     change(&mut node, Rules { hold_groups: true, ..grouped() });
     node.consume();
@@ -134,7 +134,7 @@ fn the_bodies_of_a_blocked_group_make_room_for_other_groups() {
     // The first reads are those ahead of the blocked group.
     assert_eq!(reads_after(100), reads_after(200), "new messages are delivered from memory");
     assert!((0..59).all(|offset| ack(&mut node, offset).len() == 1 && {
-        node.say(Local::Written(ConsumerKey { process: ME, connection: 1, channel: 1, number: 1 }, 100));
+        node.request(Local::Written(ConsumerKey { process: ME, connection: 1, channel: 1, number: 1 }, 100));
         true
     }));
 }

@@ -11,7 +11,7 @@ fn higher_priorities_come_first_and_returns_go_back_to_their_place() {
     node.publish("f", &plain());
     let (offset, body) = node.get().unwrap();
     assert_eq!(body, "c9", "above the highest is the highest, and it came before");
-    node.say(Local::Return(vec![offset]));
+    node.request(Local::Return(vec![offset]));
     node.elect();
     for body in ["c9", "d5", "b3", "e3", "a0", "f", "-"] {
         assert_eq!(node.body(), body);
@@ -19,7 +19,7 @@ fn higher_priorities_come_first_and_returns_go_back_to_their_place() {
 }
 
 #[test]
-fn messages_expire_wherever_they_are_and_by_the_shorter_time() {
+fn messages_expire_at_any_position_by_the_shorter_ttl() {
     let mut node = Node::new(Rules { message_ttl: Some(1_000), ..Rules::default() });
     node.publish("queue's", &plain());
     node.publish("own", &expiring("200"));
@@ -36,7 +36,7 @@ fn messages_expire_wherever_they_are_and_by_the_shorter_time() {
 /// without the record that settled them. These messages stay settled, whatever the queue's rules
 /// need to know about messages.
 #[test]
-fn what_is_live_without_its_body_is_settled_by_the_next_leader() {
+fn a_live_message_without_a_body_is_settled_by_the_next_leader() {
     for rules in [Rules::default(), Rules { message_ttl: Some(3_600_000), ..Rules::default() }] {
         let mut node = Node::dead_lettering(rules);
         let long = "what nobody can have any more, for it is not there, and would be rather long";
@@ -70,14 +70,14 @@ fn an_expiration_counts_on_a_plain_queue_too() {
 }
 
 #[test]
-fn what_expires_while_it_is_held_does_so_as_it_comes_back() {
+fn an_unacknowledged_message_expires_when_it_is_returned() {
     let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
     node.publish_all(&["kept", "returned"]);
     let (kept, returned) = (node.get().unwrap().0, node.get().unwrap().0);
     node.pass(500);
     assert_eq!(node.moved(), []);
-    node.say(Local::Settle(vec![kept], SettleReason::Acked));
-    node.say(Local::Return(vec![returned]));
+    node.request(Local::Settle(vec![kept], SettleReason::Acked));
+    node.request(Local::Return(vec![returned]));
     assert_eq!(node.body(), "-");
     node.pass(100);
     assert_eq!(node.moved(), moves(Reason::Expired, &["returned"]));
@@ -85,50 +85,50 @@ fn what_expires_while_it_is_held_does_so_as_it_comes_back() {
 }
 
 #[test]
-fn what_lives_for_no_time_reaches_only_those_who_wait() {
+fn a_message_with_a_ttl_of_zero_reaches_only_waiting_consumers() {
     let mut node = Node::new(Rules { message_ttl: Some(0), ..Rules::default() });
     node.publish_all(&["nobody's"]);
     assert_eq!(node.body(), "-");
     let spec = ConsumerSpec { prefetch: 1, ..ConsumerSpec::new(node.key()) };
-    node.say(Local::Consume { spec, cancel_on_failover: false });
-    let heard = node.publish("somebody's", &plain());
-    assert!(heard.iter().any(|event| matches!(event, ToChannel::Deliver { .. })), "{heard:?}");
+    node.request(Local::Consume { spec, cancel_on_failover: false });
+    let replies = node.publish("somebody's", &plain());
+    assert!(replies.iter().any(|event| matches!(event, ToChannel::Deliver { .. })), "{replies:?}");
     node.publish_all(&["too many"]);
     node.pass(100);
     assert_eq!(node.live(), 1, "only what is held");
 }
 
 #[test]
-fn rejected_messages_move_on_and_are_settled_once_they_have_arrived() {
+fn rejected_messages_are_settled_after_their_transfer() {
     let mut node = Node::dead_lettering(Rules::default());
     node.mover = false;
     node.publish_all(&["a", "b"]);
     let a = node.get().unwrap().0;
-    node.say(Local::Settle(vec![a], SettleReason::Rejected));
+    node.request(Local::Settle(vec![a], SettleReason::Rejected));
     assert_eq!(node.moved(), moves(Reason::Rejected, &["a"]));
     assert_eq!((node.ready(), node.live()), (1, 2), "it is gone for consumers, and kept until it has arrived");
     // There is another leader, to which the client side repeats the rejection.
     node.elect();
     assert_eq!(node.moved(), moves(Reason::Rejected, &["a"]));
     node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!(node.live(), 2, "of an earlier epoch");
     node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a])]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!((node.ready(), node.live()), (1, 1));
 }
 
 #[test]
-fn without_a_dead_letter_exchange_the_rejected_are_gone() {
+fn rejected_messages_are_dropped_without_a_dead_letter_exchange() {
     let mut node = Node::new(Rules::default());
     node.publish_all(&["a"]);
     let a = node.get().unwrap().0;
-    node.say(Local::Settle(vec![a], SettleReason::Rejected));
+    node.request(Local::Settle(vec![a], SettleReason::Rejected));
     assert_eq!((node.moved(), node.live()), (vec![], 0));
 }
 
 #[test]
-fn the_moving_are_bounded_and_all_arrive_in_order() {
+fn transfers_are_bounded_and_arrive_in_order() {
     let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
     node.mover = false;
     let bodies = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
@@ -138,7 +138,7 @@ fn the_moving_are_bounded_and_all_arrive_in_order() {
     let first = node.moved.iter().map(|(_, offset, _)| *offset).collect();
     node.mover = true;
     node.turn([Input::Transferred(QUEUE, Epoch(1), first)]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!(node.moved(), moves(Reason::Expired, &bodies));
     assert_eq!(node.live(), 0);
 }
@@ -186,11 +186,11 @@ fn discarded_messages_are_counted_by_reason() {
         node.publish_all(&["too many", "too many", "rejected", "returned"]);
         (0..4).for_each(|_| drop(node.publish("twin", &keyed("1"))));
         let (rejected, returned) = (node.get().unwrap().0, node.get().unwrap().0);
-        node.say(Local::Settle(vec![rejected], SettleReason::Rejected));
-        node.say(Local::Return(vec![returned]));
+        node.request(Local::Settle(vec![rejected], SettleReason::Rejected));
+        node.request(Local::Return(vec![returned]));
         node.publish("expired", &expiring("10"));
         node.pass(100);
-        node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
+        node.request(Local::Purge { connection: 1, channel: 1, request: 0 });
     };
     let mut node = Node::new(rules.clone());
     die(&mut node);
@@ -203,7 +203,7 @@ fn discarded_messages_are_counted_by_reason() {
 }
 
 #[test]
-fn the_head_makes_room_by_number_and_by_bytes_of_bodies() {
+fn drop_head_enforces_the_limits_on_length_and_body_bytes() {
     let mut node = Node::dead_lettering(Rules { max_length: Some(2), ..Rules::default() });
     node.publish_all(&["a", "b", "c", "d"]);
     assert_eq!(node.moved(), moves(Reason::MaxLength, &["a", "b"]));
@@ -216,19 +216,19 @@ fn the_head_makes_room_by_number_and_by_bytes_of_bodies() {
 }
 
 #[test]
-fn a_message_that_comes_back_too_often_is_dead() {
+fn a_message_over_the_delivery_limit_is_dead_lettered() {
     let mut node = Node::dead_lettering(Rules { delivery_limit: Some(2), counted: true, ..Rules::default() });
     node.publish_all(&["poison"]);
     for count in 0..3 {
         let key = node.key();
-        let heard = node.say(Local::Get(key));
-        let [ToChannel::Got { count: said, found: Some((offset, ..)), .. }] = heard.as_slice() else {
-            panic!("{heard:?}")
+        let replies = node.request(Local::Get(key));
+        let [ToChannel::Got { count: reported, found: Some((offset, ..)), .. }] = replies.as_slice() else {
+            panic!("{replies:?}")
         };
-        assert_eq!(*said, Some(count));
+        assert_eq!(*reported, Some(count));
         let offset = *offset;
         assert_eq!(node.moved(), []);
-        node.say(Local::Return(vec![offset]));
+        node.request(Local::Return(vec![offset]));
     }
     assert_eq!(node.moved(), moves(Reason::DeliveryLimit, &["poison"]));
     assert_eq!((node.body(), node.live()), ("-".to_owned(), 0));
@@ -240,7 +240,7 @@ fn a_message_that_is_always_returned_lets_the_others_pass_and_stays() {
     let get_and_return = |node: &mut Node, expected: &str| {
         let (offset, body) = node.get().unwrap();
         assert_eq!(body, expected);
-        node.say(Local::Return(vec![offset]));
+        node.request(Local::Return(vec![offset]));
     };
     node.publish_all(&["poison", "a", "b"]);
     (0..3).for_each(|_| get_and_return(&mut node, "poison"));
@@ -252,13 +252,13 @@ fn a_message_that_is_always_returned_lets_the_others_pass_and_stays() {
     get_and_return(&mut node, "poison");
     assert_eq!(node.body(), "c");
     get_and_return(&mut node, "poison");
-    let heard = node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
-    assert!(heard.iter().any(|event| matches!(event, ToChannel::Purged { messages: 1, .. })), "{heard:?}");
+    let replies = node.request(Local::Purge { connection: 1, channel: 1, request: 0 });
+    assert!(replies.iter().any(|event| matches!(event, ToChannel::Purged { messages: 1, .. })), "{replies:?}");
     assert_eq!((node.ready(), node.body()), (0, "-".into()));
 }
 
 #[test]
-fn the_delayed_move_on_when_they_are_due() {
+fn delayed_messages_are_transferred_when_they_are_due() {
     let mut node = Node::new(Rules { kind: Kind::Delayed, ..Rules::default() });
     node.publish("later", &delayed(500));
     node.publish("soon", &delayed(100));
@@ -275,7 +275,7 @@ fn the_delayed_move_on_when_they_are_due() {
 }
 
 #[test]
-fn new_rules_hold_for_what_is_there() {
+fn changed_rules_apply_to_existing_messages() {
     let mut node = Node::new(Rules::default());
     node.publish_all(&["a", "b", "c"]);
     node.rules.max_length = Some(1);

@@ -53,7 +53,7 @@ struct Node {
     /// The exchange to which it publishes.
     exchange: Bytes,
     numbers: u64,
-    heard: Vec<ToChannel>,
+    replies: Vec<ToChannel>,
     moved: Vec<(Reason, Offset, Bytes)>,
     /// Whether the mover answers immediately.
     mover: bool,
@@ -92,7 +92,7 @@ impl Node {
             published: 0,
             exchange: Bytes::new(),
             numbers: 0,
-            heard: Vec::new(),
+            replies: Vec::new(),
             moved: Vec::new(),
             mover: true,
             obstacle: None,
@@ -119,7 +119,7 @@ impl Node {
 
     fn catalog(&mut self) {
         self.assign();
-        self.settle_down();
+        self.run_until_idle();
     }
 
     /// Applies the catalog's entry, without waiting for the disk.
@@ -160,7 +160,7 @@ impl Node {
         self.turns += 1;
         self.reads.append(&mut effects.reads);
         self.requests.extend(effects.requests.drain(..).map(|(_, request)| request));
-        self.heard.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
+        self.replies.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
         self.status = effects.statuses.pop().and_then(|(_, mut statuses)| statuses.pop());
         for (_, transfers) in effects.transfers {
             let Transfers::Move(epoch, mut transfers) = transfers else { continue };
@@ -178,7 +178,7 @@ impl Node {
         }
     }
 
-    fn settle_down(&mut self) {
+    fn run_until_idle(&mut self) {
         let mut synced = 0;
         while synced < self.ticket || !self.reads.is_empty() {
             synced = self.ticket;
@@ -214,15 +214,15 @@ impl Node {
         let key = self.key();
         let mut spec = ConsumerSpec { ..ConsumerSpec::new(key) };
         change(&mut spec);
-        self.say(Local::Consume { spec, cancel_on_failover: false });
+        self.request(Local::Consume { spec, cancel_on_failover: false });
         key
     }
 
-    fn say(&mut self, local: Local) -> Vec<ToChannel> {
-        self.heard.clear();
+    fn request(&mut self, local: Local) -> Vec<ToChannel> {
+        self.replies.clear();
         self.turn([Input::Local(QUEUE, local)]);
-        self.settle_down();
-        std::mem::take(&mut self.heard)
+        self.run_until_idle();
+        std::mem::take(&mut self.replies)
     }
 
     fn publish(&mut self, body: &'static str, properties: &Bytes) -> Vec<ToChannel> {
@@ -231,7 +231,7 @@ impl Node {
         let properties = properties.clone();
         let exchange = self.exchange.clone();
         let message = Message { exchange, body: Bytes::from_static(body.as_bytes()), properties, ..Message::default() };
-        self.say(Local::Publish { session, messages: vec![(self.published, message)] })
+        self.request(Local::Publish { session, messages: vec![(self.published, message)] })
     }
 
     fn publish_all(&mut self, bodies: &[&'static str]) {
@@ -247,8 +247,8 @@ impl Node {
 
     fn get(&mut self) -> Option<(Offset, String)> {
         let key = self.key();
-        let heard = self.say(Local::Get(key));
-        heard.into_iter().find_map(|event| match event {
+        let replies = self.request(Local::Get(key));
+        replies.into_iter().find_map(|event| match event {
             ToChannel::Got { found, .. } => {
                 Some(found.map(|found| (found.0, String::from_utf8(found.2.body.to_vec()).unwrap())))
             }
@@ -261,8 +261,8 @@ impl Node {
     }
 
     fn ready(&mut self) -> u64 {
-        let heard = self.say(Local::Count { connection: 1, channel: 1, request: 0 });
-        heard
+        let replies = self.request(Local::Count { connection: 1, channel: 1, request: 0 });
+        replies
             .into_iter()
             .find_map(|e| if let ToChannel::Counted { ready, .. } = e { Some(ready) } else { None })
             .unwrap()
@@ -274,7 +274,7 @@ impl Node {
         while self.now < until {
             self.now = until.min(self.now.plus_micros(50_000));
             self.turn([Input::Tick]);
-            self.settle_down();
+            self.run_until_idle();
         }
     }
 
@@ -332,12 +332,12 @@ fn moves(reason: Reason, bodies: &[&str]) -> Vec<(Reason, String)> {
     bodies.iter().map(|body| (reason, (*body).to_owned())).collect()
 }
 
-fn refused(heard: &[ToChannel]) -> bool {
+fn refused(replies: &[ToChannel]) -> bool {
     let (mut refused, mut confirmed) = (false, false);
-    for event in heard {
+    for event in replies {
         refused |= matches!(event, ToChannel::Refused(..));
         confirmed |= matches!(event, ToChannel::Confirmed(..));
     }
-    assert!(refused != confirmed, "{heard:?}");
+    assert!(refused != confirmed, "{replies:?}");
     refused
 }

@@ -19,7 +19,7 @@ fn a_full_queue_refuses_until_there_is_room() {
 }
 
 #[test]
-fn what_is_refused_moves_on_if_it_is_to() {
+fn refused_publishes_are_dead_lettered_with_reject_publish_dlx() {
     let overflow = Overflow::RejectPublishDeadLetter;
     let mut node = Node::dead_lettering(Rules { max_length: Some(1), overflow, ..Rules::default() });
     node.mover = false;
@@ -32,7 +32,7 @@ fn what_is_refused_moves_on_if_it_is_to() {
 }
 
 #[test]
-fn a_value_seen_before_is_confirmed_and_not_taken() {
+fn a_duplicate_is_confirmed_but_not_stored() {
     let known = Deduplicate { window: 1_000, values: 100 };
     let mut node = Node::new(Rules { deduplicate: Some(known), ..Rules::default() });
     for (body, properties) in [("a", keyed("1")), ("b", keyed("2")), ("c", keyed("1")), ("d", plain()), ("e", plain())]
@@ -40,7 +40,7 @@ fn a_value_seen_before_is_confirmed_and_not_taken() {
         assert!(!refused(&node.publish(body, &properties)));
     }
     let a = node.get().unwrap().0;
-    node.say(Local::Settle(vec![a], SettleReason::Acked));
+    node.request(Local::Settle(vec![a], SettleReason::Acked));
     node.pass(100);
     node.elect();
     assert!(!refused(&node.publish("f", &keyed("1"))));
@@ -71,7 +71,7 @@ fn a_key_is_released_however_its_message_leaves() {
         let (offset, body) = node.get().unwrap();
         node.publish("twin of an unacknowledged message", &keyed("1"));
         assert_eq!((body, node.ready()), ("first".into(), 0));
-        leave(offset).into_iter().for_each(|local| drop(node.say(local)));
+        leave(offset).into_iter().for_each(|local| drop(node.request(local)));
     }
     node.publish("last", &keyed("1"));
     assert_eq!(node.body(), "last");
@@ -83,7 +83,7 @@ fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
     node.publish("gone", &keyed("1"));
     node.publish("queued", &keyed("2"));
     let gone = node.get().unwrap().0;
-    node.say(Local::Settle(vec![gone], SettleReason::Acked));
+    node.request(Local::Settle(vec![gone], SettleReason::Acked));
     node.pass(100);
     // The new leader gets the publishes before it has read its log.
     node.epoch += 1;
@@ -91,13 +91,13 @@ fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
     let session = Session::new(ME, 2, 1, 0);
     let message = |body: &'static str, key| Message { body: body.into(), properties: keyed(key), ..Message::default() };
     let messages = vec![(1, message("again", "1")), (2, message("twin", "2")), (3, message("twin", "1"))];
-    assert!(!refused(&node.say(Local::Publish { session, messages })));
+    assert!(!refused(&node.request(Local::Publish { session, messages })));
     assert_eq!((node.body(), node.body(), node.body()), ("queued".into(), "again".into(), "-".into()));
 }
 
 /// Values of a deduplicating exchange are compared in the queues behind it.
 #[test]
-fn what_comes_through_a_deduplicating_exchange_is_taken_once() {
+fn a_deduplicating_exchange_stores_each_value_once() {
     let known = Deduplicate { window: 1_000, values: 10 };
     let once = |exchange: &'static str| Once { exchange: exchange.into(), by: "x".into(), known };
     let mut node = Node::new(Rules { once: vec![once("x"), once("before")], ..Rules::default() });
@@ -125,24 +125,24 @@ fn what_comes_through_a_deduplicating_exchange_is_taken_once() {
 }
 
 #[test]
-fn what_its_publisher_asks_about_stays_until_that_has_heard_of_its_end() {
+fn a_watched_message_is_settled_after_its_notification() {
     let mut node = Node::new(Rules::default());
     node.mover = false;
     node.publish("a", &watched(None));
     node.publish_all(&["b"]);
     let (a, b) = (node.get().unwrap().0, node.get().unwrap().0);
-    node.say(Local::Settle(vec![a, b], SettleReason::Acked));
+    node.request(Local::Settle(vec![a, b], SettleReason::Acked));
     assert_eq!((node.moved(), node.live()), (moves(Reason::Acknowledged, &["a"]), 1));
     // There is another leader, to which the client side repeats the acknowledgement.
     node.elect();
     assert_eq!((node.moved(), node.body()), (moves(Reason::Acknowledged, &["a"]), "-".to_owned()));
     node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a])]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!(node.live(), 0);
 }
 
 #[test]
-fn a_new_leader_knows_of_whom_publishers_want_to_hear() {
+fn notification_requests_survive_a_failover() {
     let mut node = Node::new(Rules::default());
     node.publish_all(&["plain"]);
     node.publish("held", &watched(None));
@@ -150,16 +150,16 @@ fn a_new_leader_knows_of_whom_publishers_want_to_hear() {
     node.publish("rejected", &watched(None));
     let held: Vec<Offset> = (0..2).map(|_| node.get().unwrap().0).collect();
     node.elect();
-    node.say(Local::Settle(held, SettleReason::Acked));
+    node.request(Local::Settle(held, SettleReason::Acked));
     assert_eq!(node.moved(), moves(Reason::Acknowledged, &["held"]));
     assert_eq!(node.body(), "ready");
     let rejected = node.get().unwrap().0;
-    node.say(Local::Settle(vec![rejected], SettleReason::Rejected));
+    node.request(Local::Settle(vec![rejected], SettleReason::Rejected));
     assert_eq!((node.moved(), node.live()), (moves(Reason::Rejected, &["rejected"]), 1));
 }
 
 #[test]
-fn publishers_hear_of_what_nobody_got() {
+fn publishers_are_notified_of_undelivered_messages() {
     let mut node = Node::new(Rules { max_length: Some(2), message_ttl: Some(1_000), ..Rules::default() });
     for body in ["too many", "expired", "expired, too"] {
         node.publish(body, &watched(None));
@@ -169,24 +169,24 @@ fn publishers_hear_of_what_nobody_got() {
     assert_eq!((node.moved(), node.live()), (moves(Reason::Expired, &["expired", "expired, too"]), 0));
     node.publish_all(&["plain"]);
     node.publish("purged", &watched(None));
-    let heard = node.say(Local::Purge { connection: 1, channel: 1, request: 0 });
-    assert!(heard.iter().any(|event| matches!(event, ToChannel::Purged { messages: 2, .. })), "{heard:?}");
+    let replies = node.request(Local::Purge { connection: 1, channel: 1, request: 0 });
+    assert!(replies.iter().any(|event| matches!(event, ToChannel::Purged { messages: 2, .. })), "{replies:?}");
     assert_eq!((node.moved(), node.live()), (moves(Reason::Purged, &["purged"]), 0));
 }
 
 #[test]
-fn what_still_waits_is_reported_once_and_stays() {
+fn a_waiting_message_is_reported_once_and_stays_queued() {
     let mut node = Node::new(Rules::default());
     node.publish("late", &watched(Some(200)));
     node.publish("in time", &watched(Some(200)));
     node.publish("later", &watched(Some(9_000)));
     let late = node.get().unwrap().0;
     let in_time = node.get().unwrap().0;
-    node.say(Local::Settle(vec![in_time], SettleReason::Acked));
+    node.request(Local::Settle(vec![in_time], SettleReason::Acked));
     assert_eq!(node.moved(), moves(Reason::Acknowledged, &["in time"]));
     node.pass(1_000);
     assert_eq!((node.moved(), node.live()), (moves(Reason::Waiting, &["late"]), 2));
-    node.say(Local::Return(vec![late]));
+    node.request(Local::Return(vec![late]));
     // Another leader reports it again.
     node.elect();
     node.pass(1_000);
@@ -194,19 +194,19 @@ fn what_still_waits_is_reported_once_and_stays() {
 }
 
 #[test]
-fn who_hears_that_a_message_waits_hears_of_its_end_after_that() {
+fn the_final_notification_follows_the_waiting_notification() {
     let mut node = Node::new(Rules::default());
     node.mover = false;
     node.publish("a", &watched(Some(100)));
     node.pass(200);
     assert_eq!(node.moved(), moves(Reason::Waiting, &["a"]));
     let a = node.get().unwrap().0;
-    node.say(Local::Settle(vec![a], SettleReason::Acked));
+    node.request(Local::Settle(vec![a], SettleReason::Acked));
     assert_eq!((node.moved(), node.live()), (vec![], 1));
     node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!((node.moved(), node.live()), (moves(Reason::Acknowledged, &["a"]), 1));
     node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
-    node.settle_down();
+    node.run_until_idle();
     assert_eq!(node.live(), 0);
 }

@@ -24,24 +24,24 @@ fn numbered(n: u64, envelope: Envelope) -> Message {
 }
 
 /// The deliveries and the browsed messages, with their consumers.
-fn received(heard: &[ToChannel]) -> Vec<(u64, u64)> {
+fn received(replies: &[ToChannel]) -> Vec<(u64, u64)> {
     let of = |event: &ToChannel| match event {
         ToChannel::Deliver { consumer, offset, .. } => vec![(*consumer, offset.0)],
         ToChannel::Read { consumer, messages, .. } => messages.iter().map(|(it, _)| (*consumer, it.0)).collect(),
         _ => Vec::new(),
     };
-    heard.iter().flat_map(of).collect()
+    replies.iter().flat_map(of).collect()
 }
 
-fn offsets(heard: &[ToChannel]) -> Vec<u64> {
-    received(heard).into_iter().map(|(_, offset)| offset).collect()
+fn offsets(replies: &[ToChannel]) -> Vec<u64> {
+    received(replies).into_iter().map(|(_, offset)| offset).collect()
 }
 
 impl Node {
     fn send(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<ToChannel> {
         let messages: Vec<_> = (self.published + 1..).zip(messages).collect();
         self.published += messages.len() as u64;
-        self.say(Local::Publish { session: Session::new(ME, 1, 1, 0), messages })
+        self.request(Local::Publish { session: Session::new(ME, 1, 1, 0), messages })
     }
 
     fn send_numbers(&mut self, numbers: Range<u64>) -> Vec<ToChannel> {
@@ -51,11 +51,11 @@ impl Node {
     fn select(&mut self, text: &str, change: impl FnOnce(&mut ConsumerSpec)) -> (ConsumerKey, Vec<ToChannel>) {
         let mut spec = ConsumerSpec { selector: selector(text), ..ConsumerSpec::new(self.key()) };
         change(&mut spec);
-        (spec.key, self.say(Local::Consume { spec, cancel_on_failover: false }))
+        (spec.key, self.request(Local::Consume { spec, cancel_on_failover: false }))
     }
 
     fn ack(&mut self, offset: u64) -> Vec<ToChannel> {
-        self.say(Local::Settle(vec![Offset(offset)], SettleReason::Acked))
+        self.request(Local::Settle(vec![Offset(offset)], SettleReason::Acked))
     }
 }
 
@@ -65,18 +65,18 @@ fn a_selector_examines_each_message_of_a_long_queue_once() {
     const LENGTH: u64 = ENTRIES * 100;
     let mut node = Node::new(Rules::default());
     (0..ENTRIES).for_each(|entry| _ = node.send_numbers(entry * 100..(entry + 1) * 100));
-    let (key, mut heard) = node.select("n % 250 = 249", |spec| spec.prefetch = 1);
+    let (key, mut replies) = node.select("n % 250 = 249", |spec| spec.prefetch = 1);
     for expected in (249..LENGTH / 2).step_by(250) {
-        assert_eq!(offsets(&heard), [expected]);
-        heard = node.ack(expected);
+        assert_eq!(offsets(&replies), [expected]);
+        replies = node.ack(expected);
     }
-    node.say(Local::Cancel(key));
-    node.ack(offsets(&heard)[0]);
+    node.request(Local::Cancel(key));
+    node.ack(offsets(&replies)[0]);
     // A consumer per message, as Spring's `receiveSelected` creates them.
     for expected in (LENGTH / 2 + 499..LENGTH).step_by(250) {
-        let (key, heard) = node.select("n % 250 = 249", |spec| spec.prefetch = 1);
-        assert_eq!(offsets(&heard), [expected]);
-        node.say(Local::Cancel(key));
+        let (key, replies) = node.select("n % 250 = 249", |spec| spec.prefetch = 1);
+        assert_eq!(offsets(&replies), [expected]);
+        node.request(Local::Cancel(key));
         node.ack(expected);
     }
     // A match is examined again if it had to wait for the watermark.
@@ -104,8 +104,8 @@ fn an_expensive_selector_takes_many_turns_and_does_not_starve_a_cheap_one() {
         });
         let turns = node.turns;
         node.turn(consumers);
-        node.settle_down();
-        assert_eq!(offsets(&node.heard), [198, 199]);
+        node.run_until_idle();
+        assert_eq!(offsets(&node.replies), [198, 199]);
         assert!(node.turns - turns >= 200 / 8, "{} turns", node.turns - turns);
     }
 }
@@ -135,8 +135,8 @@ fn matching_consumers_take_turns_with_the_others() {
     let mut node = Node::new(Rules::default());
     let ((even, _), all) = (node.select("n % 2 = 0", |_| {}), node.consume());
     let (even, all) = (even.number, all.number);
-    let heard: Vec<_> = [0, 2, 4, 5, 7, 8].into_iter().flat_map(|n| node.send_numbers(n..n + 1)).collect();
-    assert_eq!(received(&heard), [(even, 0), (all, 1), (even, 2), (all, 3), (all, 4), (even, 5)]);
+    let replies: Vec<_> = [0, 2, 4, 5, 7, 8].into_iter().flat_map(|n| node.send_numbers(n..n + 1)).collect();
+    assert_eq!(received(&replies), [(even, 0), (all, 1), (even, 2), (all, 3), (all, 4), (even, 5)]);
     let (preferred, _) = node.select("n > 0", |spec| spec.priority = 1);
     assert_eq!(received(&node.send_numbers(1..3)), [(preferred.number, 6), (preferred.number, 7)]);
 }
@@ -146,10 +146,10 @@ fn a_selective_consumer_drains_and_reports_its_own_backlog() {
     let mut node = Node::new(Rules::default());
     node.send_numbers(0..9);
     let flow = Some(Flow { number: 0, credit: 5, drain: true });
-    let (key, heard) = node.select("n > 6", |spec| spec.flow = flow);
-    assert_eq!((offsets(&heard), heard.last()), (vec![7, 8], Some(&ToChannel::Drained { consumer: key.number })));
-    let (key, heard) = node.select("n > 6", |spec| spec.share = Some(Share { limit: 1, is_contended: true }));
-    assert_eq!(heard.last(), Some(&ToChannel::Demand { consumer: key.number, limit: 1, has_backlog: false }));
+    let (key, replies) = node.select("n > 6", |spec| spec.flow = flow);
+    assert_eq!((offsets(&replies), replies.last()), (vec![7, 8], Some(&ToChannel::Drained { consumer: key.number })));
+    let (key, replies) = node.select("n > 6", |spec| spec.share = Some(Share { limit: 1, is_contended: true }));
+    assert_eq!(replies.last(), Some(&ToChannel::Demand { consumer: key.number, limit: 1, has_backlog: false }));
 }
 
 /// Each consumer has a prefetch of 1, so after every step it holds a message or none is left for it.
@@ -167,16 +167,16 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
         let (mut priorities, mut live, mut held) = (Vec::new(), BTreeSet::new(), [None; 4]);
         for _ in 0..150 {
             let nth = random.random_range(0..keys.len());
-            let heard = match (random.random_range(0..20), held[nth].take()) {
+            let replies = match (random.random_range(0..20), held[nth].take()) {
                 (0..8, Some(offset)) if live.remove(&offset) => node.ack(offset),
-                (8, Some(offset)) => node.say(Local::Return(vec![Offset(offset)])),
-                (9, Some(offset)) => node.say(Local::Release(vec![Offset(offset)])),
+                (8, Some(offset)) => node.request(Local::Return(vec![Offset(offset)])),
+                (9, Some(offset)) => node.request(Local::Release(vec![Offset(offset)])),
                 (action, kept) => {
                     held[nth] = kept;
                     let (n, priority) = (priorities.len() as u64, random.random_range(0..3));
                     if action == 10 {
                         node.elect();
-                        std::mem::take(&mut node.heard)
+                        std::mem::take(&mut node.replies)
                     } else {
                         priorities.push(priority);
                         live.insert(n);
@@ -192,7 +192,7 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
                 matching.sort_by_key(|n| std::cmp::Reverse(priorities[*n as usize]));
                 matching
             };
-            for (consumer, offset) in received(&heard) {
+            for (consumer, offset) in received(&replies) {
                 let nth = keys.iter().position(|key| key.number == consumer).unwrap();
                 let next = next_for(nth, &held);
                 assert!(
@@ -211,17 +211,17 @@ fn a_browser_takes_nothing_and_continues_under_the_next_leader() {
     let mut node = Node::new(Rules::default());
     (0..60).for_each(|entry| _ = node.send_numbers(entry * 100..(entry + 1) * 100));
     node.get();
-    let (key, heard) = node.select("n % 1000 = 0", |spec| {
+    let (key, replies) = node.select("n % 1000 = 0", |spec| {
         spec.reading = Some(Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None });
         (spec.no_ack, spec.flow) = (true, Some(Flow { number: 0, credit: 2, drain: false }));
     });
-    assert_eq!(offsets(&heard), [1_000, 2_000]);
-    node.say(Local::Written(key, 2));
+    assert_eq!(offsets(&replies), [1_000, 2_000]);
+    node.request(Local::Written(key, 2));
     node.elect();
-    let heard = node.say(Local::Flow { consumer: key, credit: 9, unused: 0, drain: true });
-    assert_eq!(offsets(&heard), [3_000, 4_000, 5_000]);
-    assert_eq!(heard.last(), Some(&ToChannel::Drained { consumer: key.number }));
-    node.say(Local::Written(key, 3));
+    let replies = node.request(Local::Flow { consumer: key, credit: 9, unused: 0, drain: true });
+    assert_eq!(offsets(&replies), [3_000, 4_000, 5_000]);
+    assert_eq!(replies.last(), Some(&ToChannel::Drained { consumer: key.number }));
+    node.request(Local::Written(key, 3));
     assert_eq!((node.ready(), node.live()), (5_999, 6_000));
 }
 
@@ -247,13 +247,13 @@ fn a_message_waits_for_its_delivery_time_under_any_leader() {
     for expected in [1, 0] {
         node.elect();
         node.pass(999);
-        assert_eq!(offsets(&node.heard), []);
+        assert_eq!(offsets(&node.replies), []);
         node.pass(1);
-        assert_eq!(offsets(&std::mem::take(&mut node.heard)), [expected]);
+        assert_eq!(offsets(&std::mem::take(&mut node.replies)), [expected]);
     }
     node.elect();
     node.pass(3_000);
-    assert_eq!(offsets(&node.heard), [], "the claimed messages stay with their consumer");
+    assert_eq!(offsets(&node.replies), [], "the claimed messages stay with their consumer");
 }
 
 #[test]
@@ -262,9 +262,9 @@ fn a_released_message_is_not_counted_as_delivered() {
     node.consume();
     node.send_numbers(0..1);
     for _ in 0..3 {
-        let heard = node.say(Local::Release(vec![Offset(0)]));
-        assert!(matches!(heard[..], [ToChannel::Deliver { redelivered: false, count: Some(0), .. }]), "{heard:?}");
+        let replies = node.request(Local::Release(vec![Offset(0)]));
+        assert!(matches!(replies[..], [ToChannel::Deliver { redelivered: false, count: Some(0), .. }]), "{replies:?}");
     }
-    let heard = node.say(Local::Return(vec![Offset(0)]));
-    assert!(matches!(heard[..], [ToChannel::Deliver { redelivered: true, count: Some(1), .. }]), "{heard:?}");
+    let replies = node.request(Local::Return(vec![Offset(0)]));
+    assert!(matches!(replies[..], [ToChannel::Deliver { redelivered: true, count: Some(1), .. }]), "{replies:?}");
 }

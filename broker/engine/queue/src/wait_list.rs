@@ -10,13 +10,13 @@ type Place = (u32, u64);
 
 /// Slots in the order in which they entered.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Line {
+pub(crate) struct WaitList {
     /// Some of these have left the line, but never the first.
     places: VecDeque<Place>,
     left: usize,
 }
 
-impl Line {
+impl WaitList {
     pub(crate) fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
@@ -30,9 +30,9 @@ impl Line {
     }
 
     /// The consumer with this ticket leaves. `stands` says whether another place is still taken.
-    pub(crate) fn leave(&mut self, ticket: u64, stands: impl Fn(Place) -> bool) {
+    pub(crate) fn leave(&mut self, ticket: u64, is_listed: impl Fn(Place) -> bool) {
         self.left += 1;
-        let gone = |place: Place| place.1 == ticket || !stands(place);
+        let gone = |place: Place| place.1 == ticket || !is_listed(place);
         while self.places.pop_front_if(|place| gone(*place)).is_some() {
             self.left -= 1;
         }
@@ -43,8 +43,8 @@ impl Line {
     }
 
     /// The slots that are still in the line.
-    pub(crate) fn standing(&self, stands: impl Fn(Place) -> bool) -> impl Iterator<Item = u32> {
-        self.places.iter().filter(move |place| stands(**place)).map(|(slot, _)| *slot)
+    pub(crate) fn listed(&self, is_listed: impl Fn(Place) -> bool) -> impl Iterator<Item = u32> {
+        self.places.iter().filter(move |place| is_listed(**place)).map(|(slot, _)| *slot)
     }
 }
 
@@ -57,25 +57,25 @@ mod tests {
 
     /// Compares the line with one that is searched from the start.
     #[test]
-    fn whoever_is_first_has_not_left() {
+    fn the_first_entry_is_always_listed() {
         let mut random = 7_u64;
-        let mut line = Line::default();
-        let standing = RefCell::new(BTreeMap::new());
+        let mut wait_list = WaitList::default();
+        let listed = RefCell::new(BTreeMap::new());
         for ticket in 0..20_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let slot = (random >> 33) as u32 % 1000;
-            let before = standing.borrow().iter().find(|(_, held)| **held == slot).map(|(ticket, _)| *ticket);
+            let before = listed.borrow().iter().find(|(_, held)| **held == slot).map(|(ticket, _)| *ticket);
             if let Some(before) = before {
-                standing.borrow_mut().remove(&before);
-                line.leave(before, |place| standing.borrow().contains_key(&place.1));
+                listed.borrow_mut().remove(&before);
+                wait_list.leave(before, |place| listed.borrow().contains_key(&place.1));
             } else {
-                standing.borrow_mut().insert(ticket, slot);
-                line.enter(slot, ticket);
+                listed.borrow_mut().insert(ticket, slot);
+                wait_list.enter(slot, ticket);
             }
-            assert_eq!(line.front(), standing.borrow().values().next().copied());
-            assert!(line.places.len() <= standing.borrow().len() * 2);
+            assert_eq!(wait_list.front(), listed.borrow().values().next().copied());
+            assert!(wait_list.places.len() <= listed.borrow().len() * 2);
         }
-        let all: Vec<u32> = line.standing(|place| standing.borrow().contains_key(&place.1)).collect();
-        assert_eq!(all, standing.borrow().values().copied().collect::<Vec<_>>());
+        let all: Vec<u32> = wait_list.listed(|place| listed.borrow().contains_key(&place.1)).collect();
+        assert_eq!(all, listed.borrow().values().copied().collect::<Vec<_>>());
     }
 }

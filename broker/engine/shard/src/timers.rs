@@ -8,31 +8,31 @@ use warren_replication::types::{Moment, QueueId};
 /// The queues with an alarm, the earliest first. A queue has at most one alarm, and remembers its
 /// time itself.
 #[derive(Debug, Default)]
-pub(crate) struct Alarms(BTreeSet<(Moment, QueueId)>);
+pub(crate) struct Timers(BTreeSet<(Moment, QueueId)>);
 
-impl Alarms {
+impl Timers {
     /// Sets a queue's alarm, unless it has an earlier one. Then the queue sets it again when that
     /// has gone off.
-    pub(crate) fn set(&mut self, queue: QueueId, alarm: &mut Option<Moment>, at: Moment) {
-        if alarm.is_none_or(|set| at < set) {
-            self.cancel(queue, alarm.replace(at));
+    pub(crate) fn set(&mut self, queue: QueueId, timer: &mut Option<Moment>, at: Moment) {
+        if timer.is_none_or(|set| at < set) {
+            self.cancel(queue, timer.replace(at));
             self.0.insert((at, queue));
         }
     }
 
     /// Removes the alarm of a deleted queue.
-    pub(crate) fn cancel(&mut self, queue: QueueId, alarm: Option<Moment>) {
-        if let Some(at) = alarm {
+    pub(crate) fn cancel(&mut self, queue: QueueId, timer: Option<Moment>) {
+        if let Some(at) = timer {
             self.0.remove(&(at, queue));
         }
     }
 
     /// Removes and returns the queues whose alarm is due, at most `most` of them.
-    pub(crate) fn due(&mut self, now: Moment, most: usize) -> Vec<QueueId> {
-        let due = |alarms: &mut BTreeSet<(Moment, QueueId)>| {
-            alarms.first().is_some_and(|(at, _)| *at <= now).then(|| alarms.pop_first()).flatten()
+    pub(crate) fn due(&mut self, now: Moment, limit: usize) -> Vec<QueueId> {
+        let due = |timers: &mut BTreeSet<(Moment, QueueId)>| {
+            timers.first().is_some_and(|(at, _)| *at <= now).then(|| timers.pop_first()).flatten()
         };
-        std::iter::from_fn(|| due(&mut self.0)).take(most).map(|(_, queue)| queue).collect()
+        std::iter::from_fn(|| due(&mut self.0)).take(limit).map(|(_, queue)| queue).collect()
     }
 }
 

@@ -19,7 +19,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::types::{Moment, Offset, QueueId};
 
 use super::backlogs::Backlogs;
-use crate::bodies::{Bodies, Budget, Taker};
+use crate::bodies::{Bodies, Budget, Destination};
 use crate::settings::Settings;
 use crate::step::{Deferral, Transfer};
 
@@ -38,7 +38,7 @@ struct Moving {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Moves {
+pub(crate) struct TransferQueue {
     /// Not handed to the mover yet.
     waiting: BTreeMap<Reason, RangeSet>,
     /// Messages that have come due are handed out in sweeps over the log, and this one continues at this offset.
@@ -63,7 +63,7 @@ const fn is_timed(reason: Reason) -> bool {
     matches!(reason, Reason::Due | Reason::Expired)
 }
 
-impl Moves {
+impl TransferQueue {
     /// Adds messages to move.
     pub(super) fn add(&mut self, reason: Reason, offsets: impl IntoIterator<Item = u64>) {
         for offset in offsets {
@@ -129,7 +129,7 @@ impl Moves {
         }
     }
 
-    /// When [`Moves::retry`] or [`Moves::fill`] has work next.
+    /// When [`TransferQueue::retry`] or [`TransferQueue::fill`] has work next.
     pub(super) fn due(&self) -> Option<Moment> {
         self.backlogs.due().into_iter().chain(self.resume_at).min()
     }
@@ -212,7 +212,7 @@ impl Moves {
         }
         while self.has_room(settings)
             && let Some((offset, reason)) = self.first()
-            && let Some(message) = bodies.take(offset, Taker::Mover, budget)
+            && let Some(message) = bodies.take(offset, Destination::Mover, budget)
         {
             self.hand_out(offset, reason, message, queue_state);
         }

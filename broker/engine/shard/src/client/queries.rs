@@ -9,17 +9,17 @@ use super::{QueueClient, Replies};
 use crate::step::ToChannel;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Question {
+pub(super) struct Query {
     pub(super) connection: u64,
     pub(super) channel: u16,
     pub(super) request: u64,
-    pub(super) asked: Asked,
-    /// The value of [`QueueClient::bounced`] when it was asked.
-    bounced: u64,
+    pub(super) kind: QueryKind,
+    /// The value of [`QueueClient::undeliverable`] when it was asked.
+    undeliverable: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Asked {
+pub(super) enum QueryKind {
     Purge,
     Count,
     Barrier,
@@ -28,7 +28,7 @@ pub(super) enum Asked {
     Fetch(Fetch),
 }
 
-impl Asked {
+impl QueryKind {
     /// The message that asks it, under a number of this node.
     pub(super) fn message(&self, request: u64) -> ToLeader {
         match *self {
@@ -42,45 +42,45 @@ impl Asked {
 }
 
 impl QueueClient {
-    pub(super) fn ask(&mut self, now: Moment, (connection, channel, request): (u64, u16, u64), asked: Asked) {
+    pub(super) fn ask(&mut self, now: Moment, (connection, channel, request): (u64, u16, u64), kind: QueryKind) {
         // Leaders recognize a repeated purge by its number, which therefore must not restart when an idle
         // client side is dropped.
-        self.last_question = (self.last_question + 1).max(now.0 << 10);
-        let number = self.last_question | if asked == Asked::Barrier { ONLY_WAITS } else { 0 };
-        self.send_question(number, Question { connection, channel, request, asked, bounced: self.bounced });
+        self.last_query = (self.last_query + 1).max(now.0 << 10);
+        let number = self.last_query | if kind == QueryKind::Barrier { ONLY_WAITS } else { 0 };
+        self.send_query(number, Query { connection, channel, request, kind, undeliverable: self.undeliverable });
     }
 
-    pub(super) fn send_question(&mut self, number: u64, question: Question) {
-        self.say(question.asked.message(number));
-        self.channels.of((question.connection, question.channel)).questions.insert(number);
-        self.questions.insert(number, question);
+    pub(super) fn send_query(&mut self, number: u64, query: Query) {
+        self.send(query.kind.message(number));
+        self.channels.of((query.connection, query.channel)).queries.insert(number);
+        self.queries.insert(number, query);
     }
 
     /// Drops a request that its channel no longer awaits.
     pub(super) fn withdraw(&mut self, channel: (u64, u16), request: u64) {
-        let is_it = |number: &u64| self.questions.get(number).is_some_and(|question| question.request == request);
-        let number = self.channels.of(channel).questions.iter().copied().find(is_it);
-        self.channels.end(channel, |channel| number.iter().for_each(|number| _ = channel.questions.remove(number)));
-        number.into_iter().for_each(|number| self.drop_question(number));
+        let is_it = |number: &u64| self.queries.get(number).is_some_and(|query| query.request == request);
+        let number = self.channels.of(channel).queries.iter().copied().find(is_it);
+        self.channels.end(channel, |channel| number.iter().for_each(|number| _ = channel.queries.remove(number)));
+        number.into_iter().for_each(|number| self.drop_query(number));
     }
 
     /// Forgets a question. The leader is notified if it would otherwise keep waiting for messages.
-    pub(super) fn drop_question(&mut self, number: u64) {
-        if let Some(Question { asked: Asked::Fetch(_), .. }) = self.questions.remove(&number) {
-            self.say(ToLeader::Fetch { request: number, fetch: None });
+    pub(super) fn drop_query(&mut self, number: u64) {
+        if let Some(Query { kind: QueryKind::Fetch(_), .. }) = self.queries.remove(&number) {
+            self.send(ToLeader::Fetch { request: number, fetch: None });
         }
     }
 
     /// Passes the answer on to the channel that asked.
     pub(super) fn reply(&mut self, number: u64, replies: &mut Replies, event: impl FnOnce(u64) -> ToChannel) {
-        let Some(question) = self.questions.remove(&number) else { return };
-        let Question { connection, channel, request, .. } = question;
-        self.channels.end((connection, channel), |channel| _ = channel.questions.remove(&number));
+        let Some(query) = self.queries.remove(&number) else { return };
+        let Query { connection, channel, request, .. } = query;
+        self.channels.end((connection, channel), |channel| _ = channel.queries.remove(&number));
         // A delivery has been sent back since and may not have arrived yet, so the leader is asked again after it.
-        if question.asked == Asked::Barrier && question.bounced != self.bounced {
-            return self.ask(self.heard, (connection, channel, request), Asked::Barrier);
+        if query.kind == QueryKind::Barrier && query.undeliverable != self.undeliverable {
+            return self.ask(self.last_activity, (connection, channel, request), QueryKind::Barrier);
         }
-        self.just_answered.push((number, question));
+        self.just_answered.push((number, query));
         replies.push((connection, channel, event(request)));
     }
 }

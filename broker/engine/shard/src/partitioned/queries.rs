@@ -22,7 +22,7 @@ pub(super) enum Goal {
 }
 
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct Query {
     goal: Goal,
     /// The number of partitions that have yet to answer.
     awaited: usize,
@@ -33,7 +33,7 @@ pub(super) struct Question {
     closing: Closing,
 }
 
-impl Question {
+impl Query {
     fn total(&self) -> u64 {
         self.messages.iter().map(|(_, messages)| messages).sum()
     }
@@ -73,79 +73,79 @@ impl Partitioned {
             awaited += 1;
         }
         let closing = Closing::Closed { at: Default::default(), messages: 0 };
-        self.questions.insert((key, request), Question { goal, awaited, messages: Vec::new(), consumers: 0, closing });
+        self.queries.insert((key, request), Query { goal, awaited, messages: Vec::new(), consumers: 0, closing });
     }
 
     /// Handles one partition's answer.
     pub(super) fn answer(&mut self, partition: u16, id: (ChannelKey, u64), event: ToChannel, ctx: &mut Context<'_>) {
         let (key, request) = id;
-        let Some(mut question) = self.questions.remove(&id) else {
+        let Some(mut query) = self.queries.remove(&id) else {
             // It was asked before the queue had partitions, or another partition has reported the deletion.
             if partition == 0 {
                 ctx.reply(key, event);
             }
             return;
         };
-        question.awaited -= 1;
-        let is_last = question.awaited == 0;
+        query.awaited -= 1;
+        let is_last = query.awaited == 0;
         let answer = match event {
             ToChannel::Counted { ready, consumers, .. } => {
-                question.add(partition, ready);
-                question.consumers = question.consumers.max(consumers);
-                if is_last { self.counted(id, &mut question, ctx) } else { None }
+                query.add(partition, ready);
+                query.consumers = query.consumers.max(consumers);
+                if is_last { self.counted(id, &mut query, ctx) } else { None }
             }
             ToChannel::Purged { messages, .. } => {
-                question.add(partition, messages);
-                is_last.then(|| ToChannel::Purged { request, messages: question.total() })
+                query.add(partition, messages);
+                is_last.then(|| ToChannel::Purged { request, messages: query.total() })
             }
             ToChannel::Closed { closing, .. } => {
-                question.add_closing(closing);
-                is_last.then_some(ToChannel::Closed { request, closing: question.closing })
+                query.add_closing(closing);
+                is_last.then_some(ToChannel::Closed { request, closing: query.closing })
             }
             ToChannel::Got { get, queue, count, found: Some((offset, redelivered, message, ready)) } => {
-                let found = Some((offset, redelivered, message, ready + question.total()));
+                let found = Some((offset, redelivered, message, ready + query.total()));
                 Some(ToChannel::Got { get, queue, count, found })
             }
-            ToChannel::Got { found: None, .. } => self.get_next(&mut question, ctx),
+            ToChannel::Got { found: None, .. } => self.get_next(&mut query, ctx),
             gone => Some(gone),
         };
         match answer {
             Some(answer) => ctx.reply(key, answer),
-            None => drop(self.questions.insert(id, question)),
+            None => drop(self.queries.insert(id, query)),
         }
     }
 
     /// All partitions have reported their counts. Returns the answer, unless a second round is needed.
-    fn counted(&mut self, id: (ChannelKey, u64), question: &mut Question, ctx: &mut Context<'_>) -> Option<ToChannel> {
+    fn counted(&mut self, id: (ChannelKey, u64), query: &mut Query, ctx: &mut Context<'_>) -> Option<ToChannel> {
         let (((connection, channel), request), count) = (id, self.count());
         let refuse = |closing| Some(ToChannel::Closed { request, closing });
-        match question.goal {
+        match query.goal {
             Goal::Get(_) => {
                 let last = self.last_get;
-                question.messages.sort_unstable_by_key(|(partition, _)| Reverse((*partition <= last, *partition)));
-                self.get_next(question, ctx)
+                query.messages.sort_unstable_by_key(|(partition, _)| Reverse((*partition <= last, *partition)));
+                self.get_next(query, ctx)
             }
-            Goal::Close { if_unused: true, .. } if question.consumers > 0 => refuse(Closing::InUse),
-            Goal::Close { if_empty: true, .. } if question.total() > 0 => refuse(Closing::NotEmpty),
+            Goal::Close { if_unused: true, .. } if query.consumers > 0 => refuse(Closing::InUse),
+            Goal::Close { if_empty: true, .. } if query.total() > 0 => refuse(Closing::NotEmpty),
             Goal::Close { if_unused, if_empty } => {
                 let close = Local::Close { connection, channel, request, if_unused, if_empty };
                 (0..count).for_each(|partition| ctx.request(partition, close.clone()));
-                question.awaited = count.into();
+                query.awaited = count.into();
                 None
             }
             Goal::Count | Goal::Barrier | Goal::Purge => {
-                Some(ToChannel::Counted { request, ready: question.total(), consumers: question.consumers })
+                Some(ToChannel::Counted { request, ready: query.total(), consumers: query.consumers })
             }
         }
     }
 
     /// Sends a get to the next partition that had messages. Returns the answer if there is none.
-    fn get_next(&mut self, question: &mut Question, ctx: &mut Context<'_>) -> Option<ToChannel> {
-        let Goal::Get(key) = question.goal else { return None };
-        let Some((partition, _)) = question.messages.pop() else {
+    fn get_next(&mut self, query: &mut Query, ctx: &mut Context<'_>) -> Option<ToChannel> {
+        let Goal::Get(key) = query.goal else { return None };
+        let Some((partition, _)) = query.messages.pop() else {
             return Some(ToChannel::Got { get: key.number, queue: ctx.queue, count: None, found: None });
         };
-        (self.last_get, question.awaited) = (partition, 1);
+        (self.last_get, query.awaited) = (partition, 1);
         ctx.request(partition, Local::Get(key));
         None
     }

@@ -15,7 +15,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if let Some(due) = due {
             self.timetable.put(offset, due);
         }
-        self.reserved.learn(offset, priority);
+        self.reserved.set_lane(offset, priority);
         if !self.contains(offset) {
             self.sizes.add(offset, weight);
             self.ready.insert(offset, priority);
@@ -25,26 +25,26 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Takes a step towards forgetting the due times of messages that have left the queue.
     #[inline]
-    pub(super) fn forget_times_of_gone(&mut self) {
+    pub(super) fn sweep_due_times(&mut self) {
         if !self.timetable.is_large() {
             return;
         }
-        let (ready, holds, reserved, resting) = (&self.ready, &self.holds, &self.reserved, &self.resting);
-        let stays = |offset| {
+        let (ready, holds, reserved, delayed) = (&self.ready, &self.holds, &self.reserved, &self.delayed);
+        let is_live = |offset| {
             ready.contains(offset)
                 || holds.contains_key(&offset)
                 || reserved.contains(offset)
-                || resting.contains(offset)
+                || delayed.contains(offset)
         };
-        self.timetable.sweep(ready.all().len() + holds.len() as u64 + reserved.idle() + resting.len(), stays);
+        self.timetable.sweep(ready.all().len() + holds.len() as u64 + reserved.idle() + delayed.len(), is_live);
     }
 
     /// Forgets when messages are due, as that is about to be learned anew.
-    pub fn forget_times(&mut self) {
+    pub fn clear_due_times(&mut self) {
         self.timetable.clear();
         self.is_behind = false;
         self.holds.values_mut().for_each(|hold| hold.overdue = false);
-        self.reserved.forget_overdue();
+        self.reserved.clear_overdue();
     }
 
     /// When the next message may be due. That message may have left the queue already.
@@ -64,13 +64,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         for offset in examined {
             if offset >= fresh {
                 self.timetable.put(offset, now);
-            } else if self.ready.remove(offset).is_some() || self.resting.is_due(offset) {
+            } else if self.ready.remove(offset).is_some() || self.delayed.expire(offset) {
                 self.leaving.insert_one(offset);
                 due.push(offset);
             } else if let Some(hold) = self.holds.get_mut(&offset) {
                 hold.overdue = true;
             } else {
-                self.reserved.is_due(offset);
+                self.reserved.mark_due(offset);
             }
         }
         due
@@ -124,18 +124,18 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Makes this message leave, and ends its hold if there is one. False if it is leaving already,
     /// or is not in the queue.
-    pub fn doom(&mut self, offset: u64) -> bool {
+    pub fn retire(&mut self, offset: u64) -> bool {
         if let Some(hold) = self.holds.get(&offset) {
             if hold.stage == Stage::Settling {
                 return false;
             }
             if let Some(hold) = self.holds.remove(&offset) {
-                self.untie(hold);
+                self.end_hold(hold);
             }
             self.reserved.forget(offset);
             return self.leaving.insert_one(offset);
         }
-        (self.ready.remove(offset).is_some() || self.resting.remove(offset) || self.reserved.forget(offset))
+        (self.ready.remove(offset).is_some() || self.delayed.remove(offset) || self.reserved.forget(offset))
             && self.leaving.insert_one(offset)
     }
 }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn long_times_of_what_has_gone_soon_take_no_memory() {
+    fn due_times_of_settled_messages_are_freed() {
         let mut queue: Queue<u8> = Queue::new(Window::default(), [], 0, 0);
         for offset in 0..10_000 {
             queue.arrived(Arrival { offset, priority: 0, due: Some(1_000_000 + offset), weight: 1, body: 1 });

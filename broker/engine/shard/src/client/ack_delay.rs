@@ -8,26 +8,26 @@ use warren_queue_messages::ToLeader;
 use warren_replication::message::SettleReason;
 
 /// With so many messages held, a message to the leader is worth its cost.
-const WORTH: usize = 32;
+const MAX_DELAYED: usize = 32;
 
 /// What is known of the deliveries since no message was held here.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Slack {
+pub(super) struct AckDelay {
     /// The smallest prefetch of their consumers; 0 if one went to no consumer.
     prefetch: usize,
     /// The bytes of the largest.
-    heaviest: usize,
+    max_weight: usize,
     /// A tick has come since.
     is_due: bool,
 }
 
-impl Slack {
+impl AckDelay {
     /// Notes a delivery while so many others are held. `prefetch` is `None` for a get, and 0 for no limit.
     pub(super) fn delivered(&mut self, held: usize, prefetch: Option<usize>, weight: usize) {
         let prefetch = prefetch.map_or(0, |limit| if limit == 0 { usize::MAX } else { limit });
-        (self.prefetch, self.heaviest) = match held {
+        (self.prefetch, self.max_weight) = match held {
             0 => (prefetch, weight),
-            _ => (self.prefetch.min(prefetch), self.heaviest.max(weight)),
+            _ => (self.prefetch.min(prefetch), self.max_weight.max(weight)),
         };
     }
 
@@ -37,14 +37,14 @@ impl Slack {
 
     /// Whether these messages wait, while so many deliveries are held.
     pub(super) fn defers(&mut self, out: &[ToLeader], held: usize, window: Window) -> bool {
-        let is_patient = |message: &ToLeader| {
+        let may_wait = |message: &ToLeader| {
             matches!(message, ToLeader::Written { .. } | ToLeader::Settle { reason: SettleReason::Acked, .. })
         };
         !std::mem::take(&mut self.is_due)
-            && (1..WORTH).contains(&held)
+            && (1..MAX_DELAYED).contains(&held)
             && 2 * held < self.prefetch.min(window.messages)
-            && ((2 * held * self.heaviest) as u64) < window.bytes
-            && out.iter().all(is_patient)
+            && ((2 * held * self.max_weight) as u64) < window.bytes
+            && out.iter().all(may_wait)
     }
 }
 
@@ -64,13 +64,13 @@ mod tests {
             (Some(0), 600_000, 1, false),
             (None, 100, 1, false),
         ] {
-            let mut slack = Slack::default();
-            slack.delivered(0, prefetch, weight);
-            slack.delivered(1, Some(0), 1);
-            assert_eq!(slack.defers(&ack, held, window), waits, "{prefetch:?} {weight} {held}");
-            assert!(!slack.defers(&settle(SettleReason::Rejected), held, window));
-            slack.tick();
-            assert!(!slack.defers(&ack, held, window));
+            let mut ack_delay = AckDelay::default();
+            ack_delay.delivered(0, prefetch, weight);
+            ack_delay.delivered(1, Some(0), 1);
+            assert_eq!(ack_delay.defers(&ack, held, window), waits, "{prefetch:?} {weight} {held}");
+            assert!(!ack_delay.defers(&settle(SettleReason::Rejected), held, window));
+            ack_delay.tick();
+            assert!(!ack_delay.defers(&ack, held, window));
         }
     }
 }

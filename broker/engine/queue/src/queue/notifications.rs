@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Notices {
+pub(super) struct Notifications {
     /// These messages.
     wanted: RangeSet,
     /// When to see whether they are still here.
     checks: Timetable,
 }
 
-impl Notices {
+impl Notifications {
     /// The message has left the queue.
     pub(super) fn forget(&mut self, offset: u64) {
         if !self.wanted.is_empty() && self.wanted.remove_one(offset) {
@@ -29,7 +29,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The publisher of this message wants to hear when it leaves the queue, and also if it is
     /// still here at the time `check`.
     pub fn watch(&mut self, offset: u64, check: Option<u64>) {
-        let Notices { wanted, checks } = &mut self.notices;
+        let Notifications { wanted, checks } = &mut self.notifications;
         // Changed rules may have every message examined again, but it is reported only once.
         if wanted.insert_one(offset)
             && let Some(check) = check
@@ -41,19 +41,19 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Whether there are any such messages.
     #[must_use]
     pub fn has_watched(&self) -> bool {
-        !self.notices.wanted.is_empty()
+        !self.notifications.wanted.is_empty()
     }
 
     /// Whether a publisher wants to hear of this message.
     #[must_use]
     pub fn is_watched(&self, offset: u64) -> bool {
-        self.notices.wanted.contains(offset)
+        self.notifications.wanted.contains(offset)
     }
 
     /// Removes from `offsets` the messages of which publishers want to hear, and returns them.
     pub fn take_watched(&self, offsets: &mut RangeSet) -> RangeSet {
         let mut watched = RangeSet::default();
-        for range in self.notices.wanted.iter() {
+        for range in self.notifications.wanted.iter() {
             offsets.take(range, |taken| watched.insert(taken));
         }
         watched
@@ -62,12 +62,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// When to call [`Queue::take_checks`] next.
     #[must_use]
     pub fn next_check(&self) -> Option<u64> {
-        self.notices.checks.next()
+        self.notifications.checks.next()
     }
 
     /// Up to [`crate::MAX_DUE`] messages that are to be reported now as still waiting. Each is returned once.
     pub fn take_checks(&mut self, now: u64) -> Vec<u64> {
-        let mut waiting = self.notices.checks.take(now);
+        let mut waiting = self.notifications.checks.take(now);
         waiting.retain(|offset| self.is_watched(*offset) && !self.leaving.contains(*offset));
         waiting
     }
@@ -80,7 +80,7 @@ mod tests {
     use crate::Window;
 
     #[test]
-    fn what_is_watched_is_found_until_it_has_left() {
+    fn a_watched_message_is_tracked_until_it_is_settled() {
         let mut queue: Queue<u8> = Queue::new(Window::default(), [0..10], 10, 0);
         for (offset, check) in [(2, Some(50)), (3, Some(50)), (4, Some(90)), (7, None), (8, Some(50))] {
             queue.watch(offset, check);

@@ -21,7 +21,7 @@ type Channel = (Process, u64, u16);
 
 /// A request that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum Query {
     Get(ConsumerKey),
     /// The request's number, echoed in the answer.
     Purge(u64),
@@ -38,9 +38,9 @@ pub(super) enum Question {
 
 /// A question that waits until entry `until` is committed.
 #[derive(Debug, Serialize, Deserialize)]
-struct Behind {
+struct Pending {
     from: Process,
-    question: Question,
+    query: Query,
     until: Index,
 }
 
@@ -50,11 +50,11 @@ struct Purge {
     request: u64,
     messages: u64,
     /// Messages whose settle is not committed yet.
-    rest: RangeSet,
+    unsettled: RangeSet,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Questions {
+pub(super) struct Queries {
     committed: Index,
     /// For each process, the last uncommitted entry that holds returns of it.
     returns: BTreeMap<Process, Index>,
@@ -64,22 +64,22 @@ pub(super) struct Questions {
     noted: Index,
     /// Questions that are not due yet. Entry nodes send each of their open requests only once,
     /// which bounds them.
-    behind: VecDeque<Behind>,
+    pending: VecDeque<Pending>,
     /// Gets that may be served.
     gets: VecDeque<ConsumerKey>,
     /// Purges whose settles are not all committed yet.
     purges: VecDeque<Purge>,
 }
 
-impl Questions {
+impl Queries {
     /// Whether anything here needs ticks to continue.
     pub(super) fn wants_ticks(&self) -> bool {
-        !self.gets.is_empty() || !self.behind.is_empty()
+        !self.gets.is_empty() || !self.pending.is_empty()
     }
 
     /// Gives back memory that only a busy queue needs.
-    pub(super) fn rest(&mut self) {
-        self.behind.shrink_to_fit();
+    pub(super) fn shrink(&mut self) {
+        self.pending.shrink_to_fit();
         if self.publishes.is_empty() {
             self.publishes = BTreeMap::new();
         }
@@ -117,29 +117,29 @@ impl Questions {
     /// expected in a later entry turned out to be in the log already.
     pub(super) fn sealed(&mut self, last: Index) {
         let entries = self.returns.values_mut().chain(self.publishes.values_mut()).chain([&mut self.noted]);
-        for entry in entries.chain(self.behind.iter_mut().map(|behind| &mut behind.until)) {
+        for entry in entries.chain(self.pending.iter_mut().map(|pending| &mut pending.until)) {
             *entry = last.min(*entry);
         }
     }
 
     /// Keeps a question until it is due. `is_empty` says that no message is ready.
-    pub(super) fn ask(&mut self, from: Process, question: Question, is_empty: bool) {
-        let publishes = match question {
-            Question::Get(key) if !is_empty => self.publishes.get(&(from, key.connection, key.channel)).copied(),
+    pub(super) fn push(&mut self, from: Process, query: Query, is_empty: bool) {
+        let publishes = match query {
+            Query::Get(key) if !is_empty => self.publishes.get(&(from, key.connection, key.channel)).copied(),
             _ => self.publishes.range((from, 0, 0)..=(from, u64::MAX, u16::MAX)).map(|(_, entry)| *entry).max(),
         };
         let until = self.returns.get(&from).copied().max(publishes).unwrap_or_default().max(self.noted);
-        self.behind.push_back(Behind { from, question, until });
+        self.pending.push_back(Pending { from, query, until });
     }
 
     /// Removes and returns the questions that are due, in order. If the queue is about to be
     /// deleted (`goes`), only requests to close it are answered.
-    pub(super) fn due(&mut self, goes: bool) -> Vec<(Process, Question)> {
+    pub(super) fn due(&mut self, is_deleting: bool) -> Vec<(Process, Query)> {
         let mut due = Vec::new();
-        self.behind.retain(|behind| {
-            let waits = behind.until > self.committed || goes && !matches!(behind.question, Question::Close { .. });
+        self.pending.retain(|pending| {
+            let waits = pending.until > self.committed || is_deleting && !matches!(pending.query, Query::Close { .. });
             if !waits {
-                due.push((behind.from, behind.question));
+                due.push((pending.from, pending.query));
             }
             waits
         });
@@ -147,10 +147,10 @@ impl Questions {
     }
 
     /// Drops the questions of these processes, which no longer wait for answers.
-    pub(super) fn forget(&mut self, whose: impl Fn(Process) -> bool) {
-        self.behind.retain(|behind| !whose(behind.from));
-        self.gets.retain(|key| !whose(key.process));
-        self.purges.retain(|purge| !whose(purge.from));
+    pub(super) fn forget(&mut self, is_affected: impl Fn(Process) -> bool) {
+        self.pending.retain(|pending| !is_affected(pending.from));
+        self.gets.retain(|key| !is_affected(key.process));
+        self.purges.retain(|purge| !is_affected(purge.from));
     }
 
     pub(super) fn get(&mut self, key: ConsumerKey) {
@@ -161,13 +161,13 @@ impl Questions {
 
     /// Whether there are gets, due or not.
     pub(super) fn has_gets(&self) -> bool {
-        !self.gets.is_empty() || self.behind.iter().any(|behind| matches!(behind.question, Question::Get(_)))
+        !self.gets.is_empty() || self.pending.iter().any(|pending| matches!(pending.query, Query::Get(_)))
     }
 
     /// The processes that have gets, due or not.
     pub(super) fn getters(&self) -> impl Iterator<Item = Process> {
-        let behind = self.behind.iter().filter(|behind| matches!(behind.question, Question::Get(_)));
-        self.gets.iter().map(|key| key.process).chain(behind.map(|behind| behind.from))
+        let pending = self.pending.iter().filter(|pending| matches!(pending.query, Query::Get(_)));
+        self.gets.iter().map(|key| key.process).chain(pending.map(|pending| pending.from))
     }
 
     /// The get to serve next.
@@ -175,7 +175,7 @@ impl Questions {
         self.gets.front().copied()
     }
 
-    pub(super) fn got(&mut self) {
+    pub(super) fn pop_get(&mut self) {
         self.gets.pop_front();
     }
 
@@ -184,14 +184,14 @@ impl Questions {
     }
 
     /// Starts a purge of so many messages, which is answered when those in `rest` are settled.
-    pub(super) fn purge(&mut self, from: Process, request: u64, messages: u64, rest: RangeSet) {
-        self.purges.push_back(Purge { from, request, messages, rest });
+    pub(super) fn purge(&mut self, from: Process, request: u64, messages: u64, unsettled: RangeSet) {
+        self.purges.push_back(Purge { from, request, messages, unsettled });
     }
 
     /// A message that nobody held is settled.
     pub(super) fn settled(&mut self, offset: u64) {
         for purge in &mut self.purges {
-            if purge.rest.remove_one(offset) {
+            if purge.unsettled.remove_one(offset) {
                 break;
             }
         }
@@ -199,7 +199,7 @@ impl Questions {
 
     /// The answer to the first purge, once all of it is settled.
     pub(super) fn purged(&mut self) -> Option<(Process, ToEntry)> {
-        let purge = self.purges.pop_front_if(|purge| purge.rest.is_empty())?;
+        let purge = self.purges.pop_front_if(|purge| purge.unsettled.is_empty())?;
         Some((purge.from, ToEntry::Purged { request: purge.request, messages: purge.messages }))
     }
 }
