@@ -17,7 +17,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The delay after this many failed attempts: between half of the nominal delay and all of it.
+    /// Returns the delay after `failed` failed attempts: a random value between half of the nominal delay and all of
+    /// it.
     #[must_use]
     pub fn after(&self, failed: u32) -> Duration {
         // Jitter adds up to 100 %, so the series uses half of the nominal delays.

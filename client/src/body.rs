@@ -1,4 +1,4 @@
-//! Bodies: what a value becomes on its way, and how a consumer reads it.
+//! Encoding and decoding of message bodies.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,8 +11,8 @@ const MESSAGEPACK: &str = "application/vnd.msgpack";
 #[cfg(feature = "protobuf")]
 const PROTOBUF: &str = "application/protobuf";
 
-/// A body that is not what the consumer expects. It never will be, so a handler that returns this has
-/// the message put aside at once.
+/// The body could not be decoded as the requested type. A retry cannot succeed, so if a handler returns this error, the
+/// message is parked immediately.
 #[derive(Debug, thiserror::Error)]
 #[error("a body of the type '{content_type}' cannot be read: {reason}")]
 pub struct BodyError {
@@ -21,34 +21,33 @@ pub struct BodyError {
 }
 
 impl Message {
-    /// Sets the body to a value's JSON.
+    /// Serializes `value` as the JSON body, and sets the content type.
     ///
     /// # Errors
-    /// The value has no JSON form.
+    /// Returns [`MessageError::Body`] if `value` cannot be serialized.
     pub fn json(self, value: &impl Serialize) -> Result<Self, MessageError> {
         Ok(self.body(serde_json::to_vec(value)?).content_type(JSON))
     }
 
-    /// Sets the body to a value's MessagePack. Structs become maps by their fields' names, which
-    /// other languages read as such.
+    /// Serializes `value` as the MessagePack body, and sets the content type. Structs are encoded as maps with field
+    /// names, so that other languages can decode them.
     ///
     /// # Errors
-    /// The value has no such form.
+    /// Returns [`MessageError::Body`] if `value` cannot be serialized.
     #[cfg(feature = "messagepack")]
     pub fn messagepack(self, value: &impl Serialize) -> Result<Self, MessageError> {
         let body = rmp_serde::to_vec_named(value).map_err(|error| MessageError::Body(error.into()))?;
         Ok(self.body(body).content_type(MESSAGEPACK))
     }
 
-    /// Sets the body to a Protocol Buffers message.
+    /// Encodes `value` as the Protocol Buffers body, and sets the content type.
     #[cfg(feature = "protobuf")]
     #[must_use]
     pub fn protobuf(self, value: &impl prost::Message) -> Self {
         self.body(value.encode_to_vec()).content_type(PROTOBUF)
     }
 
-    /// Goes on building on a thread that may take its time, so that a large body does not hold up
-    /// the other tasks of this one:
+    /// Runs `build` on Tokio's blocking thread pool, so that encoding a large body does not block other tasks.
     ///
     /// ```
     /// # use warren_client::{Message, MessageError};
@@ -59,31 +58,30 @@ impl Message {
     /// # }
     /// ```
     ///
-    /// It pays from about 64 KiB on. Encoding that much takes about 100 µs, which is as long as a
-    /// task should keep its thread; the way to the other thread and back takes about a tenth of
-    /// that.
+    /// Use it for bodies of about 64 KiB or more. Encoding that much takes about 100 µs, which is the longest that a
+    /// task should block its thread. Switching threads costs about a tenth of that.
     ///
     /// # Errors
-    /// Those of `build`.
+    /// Returns the error of `build`, or [`MessageError::Body`] if `build` panics.
     pub async fn in_background<F>(self, build: F) -> Result<Self, MessageError>
     where
         F: FnOnce(Self) -> Result<Self, MessageError> + Send + 'static,
     {
         let built = tokio::task::spawn_blocking(move || build(self)).await;
-        // It has panicked, or the runtime ends.
+        // `build` has panicked, or the runtime is shutting down.
         built.unwrap_or_else(|error| Err(MessageError::Body(error.into())))
     }
 }
 
 impl Delivery {
-    /// The value that the body has by its content type: JSON, or MessagePack with the feature
-    /// `messagepack`. A body without a content type is taken for JSON.
+    /// Deserializes the body according to its content type: JSON, or MessagePack with the feature `messagepack`. A body
+    /// without a content type is treated as JSON.
     ///
     /// # Errors
-    /// The body has another type, or is no such value.
+    /// The content type is not supported, or the body is not a valid `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, BodyError> {
         let content_type = self.content_type().unwrap_or(JSON);
-        // Without parameters such as `charset`.
+        // Ignore parameters such as `charset`.
         match content_type.split(';').next().unwrap_or_default().trim() {
             "" | "text/json" | JSON => self.json(),
             #[cfg(feature = "messagepack")]
@@ -95,18 +93,18 @@ impl Delivery {
         }
     }
 
-    /// The value that the body has as JSON, whatever its content type says.
+    /// Deserializes the body as JSON, regardless of its content type.
     ///
     /// # Errors
-    /// It is something else.
+    /// The body is not valid JSON for a `T`.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, BodyError> {
         serde_json::from_slice(&self.body).map_err(|error| self.unreadable(&error))
     }
 
-    /// The Protocol Buffers message that the body is.
+    /// Decodes the body as a Protocol Buffers message.
     ///
     /// # Errors
-    /// It is something else.
+    /// The body is not a valid `T`.
     #[cfg(feature = "protobuf")]
     pub fn protobuf<T: prost::Message + Default>(&self) -> Result<T, BodyError> {
         T::decode(self.body.clone()).map_err(|error| self.unreadable(&error))

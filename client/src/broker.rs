@@ -1,4 +1,4 @@
-//! The application's handle on its broker.
+//! The application's handle to the broker.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -20,39 +20,39 @@ use crate::topology::Topology;
 
 const CLOSED: &str = "the application has closed it";
 
-/// Why something could not be asked of the broker.
+/// An error from connecting to the broker, declaring a topology or acquiring a lease.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The address cannot be read.
+    /// A URI is invalid.
     #[error(transparent)]
     Uri(#[from] UriError),
-    /// No address was given.
+    /// No URI was given.
     #[error("no address of a broker was given")]
     NoUri,
-    /// AMQP cannot carry a name.
+    /// A name is too long for AMQP.
     #[error(transparent)]
     Name(#[from] MessageError),
-    /// A node cannot be reached, or refuses.
+    /// The node is unreachable, or has rejected the request.
     #[error(transparent)]
     Connection(#[from] ClientError),
 }
 
-/// What a [`Broker`] has done so far.
+/// The publishing counters of a [`Broker`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Messages written, those sent again included.
+    /// Messages sent, including resends.
     pub sent: u64,
     /// Messages that the broker has confirmed.
     pub confirmed: u64,
-    /// Messages for which no queue is bound.
+    /// Messages that were returned because no queue is bound for them.
     pub unroutable: u64,
     /// Messages that a queue has refused.
     pub refused: u64,
-    /// Connections made for publishing.
+    /// Connections opened for publishing, including reconnections.
     pub connections: u64,
 }
 
-/// How to connect. [`Broker::to`] begins it.
+/// A builder for a [`Broker`], created by [`Broker::to`].
 #[derive(Clone, Debug)]
 pub struct Options {
     uris: Vec<String>,
@@ -63,36 +63,36 @@ pub struct Options {
 }
 
 impl Options {
-    /// Names the application in the broker's lists of connections.
+    /// Sets the name that the broker shows for the application's connections.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Publishes over that many connections, on different nodes where there are several. Messages
-    /// with the same exchange and routing key stay in order. Default: 1.
+    /// Sets the number of publishing connections, which are spread over the nodes. Messages with the same exchange and
+    /// routing key use the same connection, and so stay in order. Default: 1.
     #[must_use]
     pub fn connections(mut self, count: usize) -> Self {
         self.connections = count.max(1);
         self
     }
 
-    /// Limits how many messages of a connection may be unconfirmed. Default: 1,000.
+    /// Sets the maximum number of unconfirmed messages per connection. Default: 1,000.
     #[must_use]
     pub fn window(mut self, messages: usize) -> Self {
         self.window = messages.max(1);
         self
     }
 
-    /// Limits how long sending may take, reconnecting included. Default: 30 s.
+    /// Sets the timeout for sending a message, including any reconnection. Default: 30 s.
     #[must_use]
     pub fn patience(mut self, time: Duration) -> Self {
         self.patience = time;
         self
     }
 
-    /// Connects to one of the nodes. Later the connection is made again whenever it is lost.
+    /// Connects to one of the nodes. If a connection is lost later, the client reconnects automatically.
     ///
     /// # Errors
     /// See [`ConnectError`].
@@ -111,7 +111,7 @@ impl Options {
             }
             first = nodes.connect(0).await;
         }
-        // Only to tell the caller at once if nothing of it can work.
+        // This connection only serves to report a wrong address or password immediately.
         drop(first?.close().await);
         let (stats, stop) = (Arc::<Counters>::default(), watch::Sender::new(false));
         let publishers = (0..self.connections).map(|number| {
@@ -125,8 +125,8 @@ impl Options {
     }
 }
 
-/// A connection to the broker that heals itself. Clones share it. A program that ends calls
-/// [`close`](Self::close) last.
+/// A handle to the broker that reconnects automatically. Clones share the same connections. Call [`close`](Self::close)
+/// before the program exits.
 #[derive(Clone, Debug)]
 pub struct Broker {
     inner: Arc<Inner>,
@@ -136,14 +136,14 @@ pub struct Broker {
 struct Inner {
     nodes: Arc<Nodes>,
     publishers: Vec<mpsc::Sender<Sending>>,
-    /// Tells the publishers to end; each has a receiver until it has.
+    /// Signals the publishing tasks to stop. Each task holds a receiver until it has exited.
     stop: watch::Sender<bool>,
     stats: Arc<Counters>,
     patience: Duration,
 }
 
 impl Broker {
-    /// Begins a connection to these nodes: AMQP URIs, one or several separated by commas.
+    /// Returns a builder for a connection to `uris`: one AMQP URI, or several separated by commas.
     #[must_use]
     pub fn to(uris: impl Into<String>) -> Options {
         Options { uris: vec![uris.into()], name: None, connections: 1, window: 1000, patience: Duration::from_secs(30) }
@@ -157,9 +157,10 @@ impl Broker {
         Self::to(uris).connect().await
     }
 
-    /// Sends a message. Unless it is [`rapid`](Message::rapid), this ends when the broker has
-    /// confirmed that a queue has it. Many tasks may send at the same time; to keep messages in
-    /// order, let one task send them.
+    /// Sends a message, and waits until the broker confirms that a queue has accepted it. A [`rapid`](Message::rapid)
+    /// message is not awaited.
+    ///
+    /// Many tasks may send concurrently. To keep messages in order, send them from one task.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -172,13 +173,13 @@ impl Broker {
         result
     }
 
-    /// Sends messages together, in order: one round trip for all of them. The results are in the
-    /// order of the messages.
+    /// Sends messages in order, without waiting for each confirm, so that they share one round trip. Returns one result
+    /// per message, in the same order.
     pub async fn send_all(&self, messages: impl IntoIterator<Item = Message>) -> Vec<Result<(), SendError>> {
         self.begin_all(messages, self.inner.patience).await.end().await
     }
 
-    /// Hands messages to their connections, in order.
+    /// Queues messages on their connections, in order.
     pub(crate) async fn begin_all(&self, messages: impl IntoIterator<Item = Message>, patience: Duration) -> Batch {
         let until = Instant::now() + patience;
         let mut under_way = Vec::new();
@@ -194,7 +195,7 @@ impl Broker {
         self.inner.patience
     }
 
-    /// Hands a message to its connection, which says by then at the latest what became of it.
+    /// Queues a message on its connection, which reports the result by `until`.
     async fn begin(&self, message: &Message, patience: Duration, until: Instant) -> Result<UnderWay, SendError> {
         let publishers = &self.inner.publishers;
         let place = match publishers.len() {
@@ -228,38 +229,39 @@ impl Broker {
     /// Declares exchanges, queues and bindings.
     ///
     /// # Errors
-    /// The broker cannot be reached, one of them exists with other arguments, or a name is too long.
+    /// The broker is unreachable, an exchange or queue exists with other arguments, or a name is too long.
     pub async fn declare(&self, topology: &Topology) -> Result<(), ConnectError> {
         let mut client = self.channel().await?;
         topology.declare(&mut client).await?;
         Ok(client.close().await?)
     }
 
-    /// Begins a consumer of a queue.
+    /// Returns a builder for a consumer of `queue`.
     #[must_use]
     pub fn consumer(&self, queue: impl Into<String>) -> Consumer {
         Consumer::new(self.clone(), queue.into())
     }
 
-    /// Ends the connections of this broker and all its clones, once everything that was sent has its
-    /// answer. Sending fails from now on. Consumers and outboxes go on until they are stopped, which
-    /// comes before this: they send, too.
+    /// Waits for the results of all sent messages, and closes the publishing connections of this handle and all its
+    /// clones. Later sends fail.
+    ///
+    /// Consumers and outboxes keep running. Stop them first, because they also send messages.
     pub async fn close(self) {
         self.inner.stop.send_replace(true);
         self.inner.stop.closed().await;
     }
 
-    /// What was sent so far.
+    /// Returns the publishing counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.inner.stats.read()
     }
 
-    /// A connection of its own.
+    /// Opens a separate connection.
     pub(crate) async fn channel(&self) -> Result<Client, ClientError> {
         match timeout(self.inner.patience, self.inner.nodes.connect_at_last(0)).await {
             Ok(connected) => connected,
-            // Says why.
+            // One more attempt, to obtain an error that explains the timeout.
             Err(_) => self.inner.nodes.connect(0).await,
         }
     }
@@ -269,11 +271,11 @@ impl Broker {
     }
 }
 
-/// Messages that were handed to their connections.
+/// Messages that are queued on their connections.
 pub(crate) struct Batch(Vec<(Watch, Result<UnderWay, SendError>)>);
 
 impl Batch {
-    /// What became of each.
+    /// Waits for the result of each message.
     pub(crate) async fn end(self) -> Vec<Result<(), SendError>> {
         let mut results = Vec::with_capacity(self.0.len());
         for (watch, begun) in self.0 {
@@ -288,7 +290,7 @@ impl Batch {
     }
 }
 
-/// A message that was handed to its connection.
+/// A message that is queued on its connection.
 struct UnderWay(Option<oneshot::Receiver<Result<(), SendError>>>);
 
 impl UnderWay {

@@ -1,5 +1,5 @@
-//! Consumers: a queue's messages are handled by an async function, several at a time. What it returns
-//! decides whether a message is acknowledged, tried again or put aside.
+//! Consumers, which pass a queue's messages to an async handler, several at a time. The handler's result decides
+//! whether a message is acknowledged, retried or parked.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -26,28 +26,27 @@ use crate::stop::{Stopped, is_stopped, pause, until_stopped};
 use crate::topology::QUEUE;
 use crate::{BodyError, Broker, SendError, Topology, trace};
 
-/// How often a quiet consumer looks after its connection.
+/// How often an idle consumer checks its connection's heartbeats.
 const TICK: Duration = Duration::from_millis(500);
 /// The headers of a parked message.
 const FAILURE: &str = "x-failure";
 const FROM_QUEUE: &str = "x-failed-in";
-/// Characters of a reason that are kept at most: headers must fit into a frame.
+/// The maximum length of a failure reason in characters, because the headers must fit into one frame.
 const REASON: usize = 1000;
 
-/// Why a message was not handled.
+/// The error of a handler. Its variant decides whether the message is retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It may work later: the message is tried again.
+    /// A transient failure. The message is retried, up to the consumer's [attempts](Consumer::attempts).
     Later(String),
-    /// What the handler needs is not there for now, whatever the message is: it is tried until it
-    /// is, however often.
+    /// A dependency of the handler is unavailable, regardless of the message. The message is retried without limit.
     Unavailable(String),
-    /// It never will: the message is put aside at once.
+    /// A permanent failure. The message is parked immediately.
     Never(String),
 }
 
 impl Failure {
-    /// Puts the message aside without another attempt.
+    /// Creates a permanent failure, which parks the message without a retry.
     #[must_use]
     pub fn never(reason: impl std::fmt::Display) -> Self {
         Self::Never(reason.to_string())
@@ -59,9 +58,10 @@ impl Failure {
     }
 }
 
-/// So that `?` works in handlers. Errors are taken for passing ones, except for a body that cannot be
-/// read and for what an inbox will never admit. A database or broker that cannot be reached is no
-/// failure of the message.
+/// Lets handlers use `?` with any error.
+///
+/// A [`BodyError`], or a message that an inbox can never admit, becomes [`Failure::Never`]. An unavailable database or
+/// broker becomes [`Failure::Unavailable`]. All other errors become [`Failure::Later`].
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         let reason = error.to_string();
@@ -77,7 +77,7 @@ impl<E: std::error::Error + 'static> From<E> for Failure {
     }
 }
 
-/// A consumer to be started. [`Broker::consumer`](crate::Broker::consumer) begins it.
+/// A builder for a consumer, created by [`Broker::consumer`](crate::Broker::consumer).
 #[derive(Clone, Debug)]
 pub struct Consumer {
     broker: Broker,
@@ -86,21 +86,21 @@ pub struct Consumer {
     prefetch: u16,
     attempts: u32,
     backoff: Backoff,
-    /// `None`: what cannot be handled is rejected.
+    /// The queue for failed messages. With `None`, they are rejected.
     parking: Option<String>,
 }
 
-/// What becomes of a message.
+/// How a delivery is settled.
 #[derive(Debug)]
 enum Outcome {
     Done,
-    /// It goes to the queue's dead-letter exchange.
+    /// It is rejected, and goes to the queue's dead-letter exchange.
     Rejected,
-    /// It goes back to its queue, when the connection is closed.
+    /// It stays unacknowledged, and is requeued when the connection closes.
     Left,
 }
 
-/// A running consumer. Dropping it stops it as [`Running::stop`] does, without waiting.
+/// A running consumer. Dropping it stops the consumer like [`Running::stop`], but without waiting.
 #[derive(Debug)]
 #[must_use = "the consumer stops when this is dropped"]
 pub struct Running {
@@ -109,10 +109,10 @@ pub struct Running {
 }
 
 impl Running {
-    /// Takes no more messages, waits for those that are being handled, and ends.
+    /// Stops taking new messages, and waits for the running handlers to finish.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        // A task that has panicked has ended, too.
+        // A task that has panicked has stopped too.
         let _ = self.task.await;
     }
 }
@@ -124,46 +124,50 @@ impl Consumer {
         Self { broker, queue, concurrency: 1, prefetch: 100, attempts: 5, backoff, parking }
     }
 
-    /// Handles that many messages at the same time. Default: 1, which keeps their order.
+    /// Sets the number of messages that are handled concurrently. Default: 1, which preserves their order.
     #[must_use]
     pub fn concurrency(mut self, messages: usize) -> Self {
         self.concurrency = messages.max(1);
         self
     }
 
-    /// Has the broker send that many messages ahead. Default: 100.
+    /// Sets the maximum number of unacknowledged messages that the broker sends. It is raised to the
+    /// [concurrency](Self::concurrency) if that is higher. Default: 100.
     #[must_use]
     pub fn prefetch(mut self, messages: u16) -> Self {
         self.prefetch = messages.max(1);
         self
     }
 
-    /// Tries a message that many times, with these waits in between. Default: five times, after
-    /// 0.2 s, 0.4 s and so on.
+    /// Sets the maximum number of attempts per message, and the delays between them. Default: 5 attempts, with delays
+    /// that double from 0.2 s.
     #[must_use]
     pub fn attempts(mut self, attempts: u32, backoff: Backoff) -> Self {
         (self.attempts, self.backoff) = (attempts.max(1), backoff);
         self
     }
 
-    /// Puts messages that cannot be handled into that queue, with the reason in the header
-    /// `x-failure`. It is declared if it is missing. Default: the queue's name with `.parked`.
+    /// Sets the parking queue, which receives the messages whose handling has failed, with the reason in the header
+    /// `x-failure`. The queue is declared if it is missing. Default: the consumed queue's name followed by `.parked`.
     #[must_use]
     pub fn park_in(mut self, queue: impl Into<String>) -> Self {
         self.parking = Some(queue.into());
         self
     }
 
-    /// Rejects messages that cannot be handled, instead: they go to the queue's dead-letter
-    /// exchange, or are lost if it has none.
+    /// Rejects failed messages instead of parking them. They go to the queue's dead-letter exchange, or are lost if it
+    /// has none.
     #[must_use]
     pub fn reject(mut self) -> Self {
         self.parking = None;
         self
     }
 
-    /// Starts handling messages. The connection is made again whenever it is lost, after handlers have
-    /// ended; what was not acknowledged then comes again. A handler that panics has failed.
+    /// Starts the consumer, which calls `handler` for each message. A panic in the handler counts as
+    /// [`Failure::Later`].
+    ///
+    /// If the connection is lost, the consumer waits for the running handlers and reconnects. Unacknowledged messages
+    /// are then redelivered.
     pub fn run<F, R>(self, handler: F) -> Running
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -203,7 +207,7 @@ impl Consumer {
         }
     }
 
-    /// Handles one message, again if need be, but not once it is told to stop.
+    /// Handles one message, with retries until the consumer is stopped.
     async fn handle<F, R>(&self, handler: &F, delivery: Delivery, mut stopped: Stopped) -> Outcome
     where
         F: Fn(Delivery) -> R,
@@ -239,7 +243,7 @@ impl Consumer {
         }
     }
 
-    /// Keeps a message that cannot be handled. It is only acknowledged once its copy is confirmed.
+    /// Parks or rejects a failed message. The original is acknowledged only after its parked copy is confirmed.
     async fn park(&self, delivery: Delivery, failure: Failure, mut stopped: Stopped) -> Outcome {
         let Some(parking) = &self.parking else { return Outcome::Rejected };
         let message = parked(parking, delivery, failure.reason());
@@ -262,8 +266,8 @@ impl Consumer {
     }
 }
 
-/// One call of a handler. That it panics must not leave its message unanswered for as long as the
-/// connection lasts.
+/// Calls the handler once. A panic is caught, because it would leave the message unacknowledged until the connection
+/// closes.
 async fn attempt_at<F, R>(handler: &F, delivery: Delivery) -> Result<(), Failure>
 where
     F: Fn(Delivery) -> R,
@@ -277,8 +281,8 @@ where
     .await
 }
 
-/// The message for the parking queue. It stays there until somebody sees to it, and may then go back
-/// to a queue that knows it.
+/// Builds the copy for the parking queue. It is persistent and does not expire, so that it waits for an operator. It
+/// gets a new deduplication key, so that its original queue accepts it if it is moved back.
 fn parked(queue: &str, delivery: Delivery, reason: &str) -> Message {
     let mut message = Message::to_queue(queue).body(delivery.body);
     message.fields = Fields { expiration: None, transient: false, ..delivery.fields };
@@ -291,12 +295,12 @@ struct Session<F> {
     client: Client,
     consumer: Arc<Consumer>,
     handler: Arc<F>,
-    /// The delivery that is being read: its method, properties, body so far, and missing octets.
+    /// The delivery that is being received: its method, properties, body so far, and the number of missing bytes.
     reading: Option<(basic::Deliver, Bytes, BytesMut, u64)>,
-    /// Read and waiting for a free place; as many as the broker sends ahead.
+    /// Deliveries that wait for a free handler. The prefetch bounds their number.
     waiting: VecDeque<(u64, Delivery)>,
     handling: JoinSet<(u64, Outcome)>,
-    /// Tells handlers not to try again.
+    /// Signals handlers to stop retrying.
     stop: watch::Sender<bool>,
 }
 
@@ -313,7 +317,7 @@ where
     async fn run(mut self, queue: ShortStr, stopped: &mut Stopped) -> Result<(), ClientError> {
         let ended = self.serve(queue, stopped).await;
         let Self { client, mut handling, stop, .. } = self;
-        // What waits here goes back to the queue.
+        // Closing the connection requeues the waiting deliveries.
         let closed = match ended {
             Ok(()) => client.close().await,
             Err(error) => {
@@ -326,11 +330,11 @@ where
         closed
     }
 
-    /// Ends when the connection is lost, or when it is told to stop and all handlers have ended.
+    /// Runs until the connection is lost, or until the consumer is stopped and all handlers have finished.
     async fn serve(&mut self, queue: ShortStr, stopped: &mut Stopped) -> Result<(), ClientError> {
         let prefetch_count = self.consumer.prefetch.max(u16::try_from(self.consumer.concurrency).unwrap_or(u16::MAX));
         self.client.call(CHANNEL, &basic::Qos { prefetch_count, ..Default::default() }).await?;
-        // Deliveries may come with the answer.
+        // Deliveries may arrive together with the reply.
         self.client.out.arguments(CHANNEL, &basic::Consume { queue, ..Default::default() });
         loop {
             let is_stopping = *self.stop.borrow();
@@ -364,7 +368,7 @@ where
             Ok((tag, Outcome::Done)) => self.client.out.ack(CHANNEL, tag, false),
             Ok((tag, Outcome::Rejected)) => self.client.out.nack(CHANNEL, tag, false, false),
             Ok((_, Outcome::Left)) => {}
-            // Nobody ends it but the runtime, when that ends itself.
+            // Only a shutdown of the runtime cancels a handler's task.
             Err(error) => tracing::error!(queue = self.consumer.queue, %error, "a handler was ended"),
         }
     }
@@ -393,7 +397,7 @@ where
                     body.extend_from_slice(&part);
                     self.reading = Some((deliver, properties, body, missing.saturating_sub(part.len() as u64)));
                 }
-                // The queue was deleted, or has another leader.
+                // The queue was deleted, or has a new leader.
                 (Payload::Method(Method::BasicCancel(_)), _) => {
                     return Err(self.client.unexpected("end of the consumer"));
                 }

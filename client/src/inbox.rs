@@ -1,7 +1,7 @@
-//! An inbox lets a consumer act once on a message that comes twice.
+//! Idempotent consumers: an inbox ensures that a message takes effect only once, even if it is delivered twice.
 //!
-//! [`Inbox::admit`] notes the message's id in the consumer's own transaction. If that is committed,
-//! the same message is known when it comes again; if it is rolled back, it is as new as before.
+//! [`Inbox::admit`] records the message's id in the consumer's own database transaction. If the transaction commits, a
+//! redelivery is recognized as a duplicate. If it is rolled back, a redelivery counts as new.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -34,32 +34,31 @@ use sha2::{Digest, Sha256};
 use crate::message::Delivery;
 use crate::outbox::DatabaseError;
 
-/// Why a message was not admitted.
+/// An error from [`Inbox::admit`].
 #[derive(Debug, thiserror::Error)]
 pub enum AdmitError {
-    /// Its publisher gave it no id.
+    /// The message has no id.
     #[error("the message has no id")]
     NoId,
-    /// Another message has come with the same id before.
+    /// A message with the same id and a different body was admitted before.
     #[error("a message with the id '{0}' and another body was handled before")]
     OtherBody(String),
-    /// The database.
+    /// The database returned an error.
     #[error("the inbox's table: {0}")]
     Database(#[source] DatabaseError),
 }
 
-/// A database that keeps inboxes. `warren-client` has [`Postgres`](crate::Postgres),
-/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite); implement this for others.
+/// The database operations of an inbox. This crate implements them for [`Postgres`](crate::Postgres),
+/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite). Implement this trait to use another database.
 pub trait Store: Send + Sync + 'static {
     /// The connection of the consumer's transaction.
     type Connection: Send;
 
-    /// Makes the tables where they are missing.
+    /// Creates the tables if they are missing.
     fn create(&self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Notes an id with a fingerprint in the consumer's transaction. Returns the fingerprint that is
-    /// there already, if there is one. A transaction that is about to note the same id is waited
-    /// for.
+    /// Inserts an id with its fingerprint in the consumer's transaction. If the id already exists, returns its stored
+    /// fingerprint instead. If a concurrent transaction is inserting the same id, waits for that transaction.
     fn admit(
         &self,
         connection: &mut Self::Connection,
@@ -69,11 +68,11 @@ pub trait Store: Send + Sync + 'static {
         now: i64,
     ) -> impl Future<Output = Result<Option<Vec<u8>>, DatabaseError>> + Send;
 
-    /// Forgets ids that were noted before that time, in milliseconds since 1970.
+    /// Deletes the ids that were recorded before this time, in milliseconds since 1970. Returns their number.
     fn forget(&self, consumer: &str, before: i64) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
 }
 
-/// The inbox of one consumer. Clones share it.
+/// The inbox of one consumer. Clones share the same inbox.
 #[derive(Debug)]
 pub struct Inbox<S> {
     store: Arc<S>,
@@ -87,17 +86,17 @@ impl<S> Clone for Inbox<S> {
 }
 
 impl<S: Store> Inbox<S> {
-    /// Opens the inbox of a consumer. All instances of it use the same name, other consumers another
-    /// one.
+    /// Opens the inbox of a consumer. All instances of a consumer must use the same name, and different consumers must
+    /// use different names.
     ///
     /// # Errors
-    /// The tables cannot be made.
+    /// The tables cannot be created.
     pub async fn open(store: S, consumer: &str) -> Result<Self, DatabaseError> {
         store.create().await?;
         Ok(Self { store: Arc::new(store), consumer: consumer.into() })
     }
 
-    /// Whether the message is new. If it is, its id is noted in this transaction.
+    /// Returns whether the message is new, and if so, records its id in the transaction of `connection`.
     ///
     /// # Errors
     /// See [`AdmitError`]. A connection that is not in a transaction is a database error.
@@ -115,33 +114,33 @@ impl<S: Store> Inbox<S> {
         }
     }
 
-    /// Forgets ids that are older than that: do it now and then. A message that comes again later
-    /// than that is taken for a new one.
+    /// Deletes the ids that are older than `age`, and returns their number. Call this periodically. A message that is
+    /// redelivered after its id was deleted counts as new.
     ///
     /// # Errors
-    /// The database's.
+    /// The database returned an error.
     pub async fn forget_older_than(&self, age: Duration) -> Result<u64, DatabaseError> {
         let before = now().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
         self.store.forget(&self.consumer, before).await
     }
 }
 
-/// Milliseconds since 1970.
+/// The current time, in milliseconds since 1970.
 fn now() -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Another transaction has changed the row in between.
+/// An optimistic update has failed, because another transaction has changed the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the row was changed by somebody else meanwhile")]
 pub struct Stale;
 
-/// Checks an update of the form `… where id = ? and version = ?`, given how many rows it has changed.
-/// In a handler, `?` has the message tried again on [`Stale`].
+/// Checks the result of an optimistic update of the form `… where id = ? and version = ?`, given the number of affected
+/// rows. In a handler, propagating [`Stale`] with `?` retries the message.
 ///
 /// # Errors
-/// No row had that version any more.
+/// Returns [`Stale`] if no row was affected.
 pub const fn changed_one(rows: u64) -> Result<(), Stale> {
     if rows == 0 { Err(Stale) } else { Ok(()) }
 }

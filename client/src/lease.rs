@@ -1,5 +1,5 @@
-//! A lease that the broker gives to one of several instances of an application: the exclusive place
-//! of a consumer at a queue. It ends with the connection.
+//! A lease that the broker grants to one instance of an application at a time. It is an exclusive consumer of a queue,
+//! and so expires with its connection.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::message::short;
 use crate::topology::QUEUE;
 use crate::{Broker, ConnectError};
 
-/// How often an instance without the lease asks for it.
+/// The interval between attempts to acquire the lease.
 const ASK: Duration = Duration::from_secs(1);
-/// How often the holder looks after its connection.
+/// How often the holder checks its connection's heartbeats.
 const TICK: Duration = Duration::from_millis(500);
-/// The reply code for a queue that somebody else has for himself.
+/// The reply code for a queue that already has an exclusive consumer.
 const ACCESS_REFUSED: u16 = 403;
 
-/// The lease. It is given back when this is dropped.
+/// A named lease, which one instance of an application holds at a time. Dropping it releases the lease.
 #[derive(Debug)]
 #[must_use = "the lease is given back when this is dropped"]
 pub struct Lease {
@@ -25,11 +25,10 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Waits until this instance has the lease of that name.
+    /// Waits until this instance holds the lease with this name.
     ///
     /// # Errors
-    /// The broker does not let this application in, or have the lease's queue; or the name is too
-    /// long.
+    /// The broker rejects the connection or sends an unexpected reply, or the name is too long.
     pub async fn acquire(broker: &Broker, name: &str) -> Result<Self, ConnectError> {
         let queue = short(QUEUE, &format!("lease.{name}"))?;
         loop {
@@ -50,7 +49,8 @@ impl Lease {
         }
     }
 
-    /// Ends when the lease is lost. To be polled while it is held.
+    /// Completes when the lease is lost. Poll this for as long as the lease is held, because it also sends the
+    /// heartbeats.
     pub async fn lost(&mut self) {
         loop {
             let turned = self.client.turn(tokio::time::sleep(TICK)).await;

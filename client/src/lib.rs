@@ -1,4 +1,4 @@
-//! Reliable messages for applications, on Warren and on any other broker that speaks AMQP 0-9-1.
+//! Reliable messaging for applications, with Warren or any other AMQP 0-9-1 broker.
 //!
 //! ```no_run
 //! use warren_client::{Broker, Message, Topology};
@@ -17,16 +17,16 @@
 //! # }
 //! ```
 //!
-//! - [`Broker::send`] ends when the broker has confirmed that a queue has the message.
+//! - [`Broker::send`] returns once the broker has confirmed that a queue has accepted the message.
 //! - An [`outbox`] sends a message if and only if a database transaction commits.
-//! - An [`inbox`] lets a consumer act once on a message that comes twice.
+//! - An [`inbox`] lets a consumer process a message only once, even if it is delivered twice.
 //!
 //! # Features
 //!
 //! - `mysql`, `postgres`, `sqlite`: outboxes and inboxes in the application's database
 //! - `redis`: an inbox in Redis
-//! - `messagepack`, `protobuf`: bodies beside JSON
-//! - `metrics`: counts and times for the recorder that the application has installed
+//! - `messagepack`, `protobuf`: body encodings in addition to JSON
+//! - `metrics`: counters and histograms, reported to the application's `metrics` recorder
 
 mod backoff;
 mod body;
@@ -75,12 +75,12 @@ pub use redis::RedisInbox;
 pub use sqlite::Sqlite;
 pub use topology::Topology;
 
-/// The database library of the features `mysql`, `postgres` and `sqlite`, so that applications use the
-/// same version.
+/// The database library of the features `mysql`, `postgres` and `sqlite`. It is re-exported so that applications can
+/// use the same version.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sqlx;
 
-// Compiles what the page for applications shows.
+// Compiles the examples in docs/applications.md.
 #[cfg(all(doctest, feature = "postgres", feature = "sqlite"))]
 #[doc = include_str!("../../docs/applications.md")]
 struct Page;

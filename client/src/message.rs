@@ -1,4 +1,4 @@
-//! Messages and how they are built.
+//! Outgoing messages and deliveries.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -10,27 +10,26 @@ use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortSt
 
 use crate::trace;
 
-/// The header by which a delayed-message exchange knows how long to keep a message, in
-/// milliseconds.
+/// The header with the delay for a delayed-message exchange, in milliseconds.
 const DELAY: &str = "x-delay";
-/// The header whose values a de-duplicating queue or exchange remembers.
+/// The header with the deduplication key.
 const DEDUPLICATION: &str = "x-deduplication-header";
 /// The header that names a message's group.
 const GROUP: &str = "x-group-id";
 /// The W3C trace context, as OpenTelemetry's AMQP conventions name it.
 pub(crate) const TRACE_PARENT: &str = "traceparent";
-/// Which schema the body follows.
+/// The header that identifies the body's schema.
 const SCHEMA: &str = "schema-id";
 
-/// Why a message cannot be sent at all. Sending it again does not help.
+/// The message is invalid. Sending it again cannot succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
-    /// A name or property exceeds what AMQP can carry.
+    /// A name or property exceeds AMQP's limit of 255 bytes.
     #[error("{what} has {length} octets; AMQP allows 255")]
     TooLong {
-        /// Which one.
+        /// A description of the name or property.
         what: &'static str,
-        /// Its length.
+        /// Its length in bytes.
         length: usize,
     },
     /// The body cannot be encoded.
@@ -44,19 +43,18 @@ impl From<serde_json::Error> for MessageError {
     }
 }
 
-/// What the sender wants to know of a message.
+/// The delivery guarantee that the sender wants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// Sending ends when the broker has confirmed the message: it is stored and replicated, and a
-    /// queue has it.
+    /// Sending completes when the broker confirms that a queue has stored and replicated the message.
     #[default]
     Confirmed,
-    /// Sending ends when the message is on its way. It may be lost.
+    /// Sending completes when the message is queued on a connection. The message may be lost.
     Rapid,
 }
 
-/// A message. [`Message::to`] begins one:
+/// An outgoing message. Create one with [`Message::to`] or [`Message::to_queue`]:
 ///
 /// ```
 /// # fn main() -> Result<(), warren_client::MessageError> {
@@ -72,7 +70,7 @@ pub(crate) enum Kind {
 /// # }
 /// ```
 ///
-/// Every message has an id of its own, which consumers know it by when it comes twice.
+/// Every message gets a unique id, with which consumers can recognize duplicates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
     pub(crate) exchange: String,
@@ -110,8 +108,8 @@ pub(crate) struct Fields {
 }
 
 impl Message {
-    /// A message to an exchange with a routing key. With an empty exchange the key is a queue's
-    /// name.
+    /// Creates a message for an exchange and a routing key. With an empty exchange name, the routing key is the name of
+    /// a queue.
     #[must_use]
     pub fn to(exchange: impl Into<String>, routing_key: impl Into<String>) -> Self {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -125,7 +123,7 @@ impl Message {
         Self { exchange, routing_key, kind: Kind::default(), fields, body: Bytes::new() }
     }
 
-    /// A message to a queue.
+    /// Creates a message for a queue, which is sent through the default exchange.
     #[must_use]
     pub fn to_queue(queue: impl Into<String>) -> Self {
         Self::to("", queue)
@@ -138,39 +136,38 @@ impl Message {
         self
     }
 
-    /// Says what the body is, as a media type.
+    /// Sets the media type of the body.
     #[must_use]
     pub fn content_type(mut self, media_type: impl Into<String>) -> Self {
         self.fields.content_type = Some(media_type.into());
         self
     }
 
-    /// Sets the id by which consumers recognise a message that comes twice, and so do queues that
-    /// [take each key once](crate::Topology::takes_once). Without it the id is random. Use it if the
-    /// application may build the same message again, for example after a restart.
+    /// Sets the message id, with which consumers and [deduplicating queues](crate::Topology::takes_once) recognize
+    /// duplicates. The default is a random id. Set your own if the application may build the same message again, for
+    /// example after a restart.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.fields.message_id = id.into();
         self
     }
 
-    /// The same, and the broker takes only one message with this key within the window of a queue
-    /// that [takes each key once](crate::Topology::takes_once). The sender of another one is told
-    /// that it is confirmed.
+    /// Sets both the message id and the deduplication key. A [deduplicating queue](crate::Topology::takes_once) stores
+    /// only one message per key within its window. Duplicates are confirmed to the sender, but not stored.
     #[must_use]
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         let key = key.into();
         self.header(DEDUPLICATION, key.as_str()).id(key)
     }
 
-    /// Makes this a message of its own, although it has the id of another one: a queue that takes
-    /// each key once takes both.
+    /// Gives the message a new deduplication key, so that a deduplicating queue accepts it although another message has
+    /// the same id.
     pub(crate) fn with_a_key_of_its_own(self) -> Self {
         self.header(DEDUPLICATION, uuid::Uuid::now_v7().to_string())
     }
 
-    /// The value by which queues that take each key once know this message when it is sent again. Its
-    /// id, unless it has a key. A message that may be lost is not sent again.
+    /// The deduplication key to add to a message that has none, which is its id. A rapid message needs no key, because
+    /// it is never resent.
     fn own_key(&self) -> Option<Value> {
         let Fields { message_id, headers, .. } = &self.fields;
         let needs_one = self.kind == Kind::Confirmed && !message_id.is_empty() && !headers.contains_key(DEDUPLICATION);
@@ -191,14 +188,14 @@ impl Message {
         self.header(GROUP, name.into())
     }
 
-    /// Names the schema that the body follows, in the header `schema-id`.
+    /// Sets the id of the body's schema, in the header `schema-id`.
     #[must_use]
     pub fn schema(self, id: impl Into<String>) -> Self {
         self.header(SCHEMA, id.into())
     }
 
-    /// Passes a W3C trace context on, in the header `traceparent`. A message that is built while
-    /// another one is handled has the context of that one, unless this says otherwise.
+    /// Sets the W3C trace context, in the header `traceparent`. By default, a message that is built inside a handler
+    /// inherits the context of the message that is being handled.
     #[must_use]
     pub fn trace_parent(self, context: impl Into<String>) -> Self {
         self.header(TRACE_PARENT, context.into())
@@ -211,43 +208,44 @@ impl Message {
         self
     }
 
-    /// Names the message that this one belongs to.
+    /// Sets the correlation id, which usually identifies a related message.
     #[must_use]
     pub fn correlation_id(mut self, id: impl Into<String>) -> Self {
         self.fields.correlation_id = Some(id.into());
         self
     }
 
-    /// Names the queue for replies.
+    /// Sets the queue for replies.
     #[must_use]
     pub fn reply_to(mut self, queue: impl Into<String>) -> Self {
         self.fields.reply_to = Some(queue.into());
         self
     }
 
-    /// Names the kind of event, for consumers that take several from one queue.
+    /// Sets the event name, in the AMQP property `type`. Consumers use it to distinguish several kinds of events in one
+    /// queue.
     #[must_use]
     pub fn event(mut self, name: impl Into<String>) -> Self {
         self.fields.kind = Some(name.into());
         self
     }
 
-    /// Limits how long the message may wait in a queue.
+    /// Sets the time to live, which limits how long the message may wait in a queue.
     #[must_use]
     pub fn expires_after(mut self, time: Duration) -> Self {
         self.fields.expiration = Some(millis(time));
         self
     }
 
-    /// Has the exchange keep the message for that long first. It must be of the type
-    /// `x-delayed-message`.
+    /// Delays the routing of the message. The exchange must be of the type `x-delayed-message`.
     #[must_use]
     pub fn delayed_by(self, time: Duration) -> Self {
         self.header(DELAY, millis(time))
     }
 
-    /// Lets the message be lost: sending it only waits while 1,024 others wait for a connection, and
-    /// it is not kept over a restart of its queue's nodes.
+    /// Makes the message fire-and-forget, so it may be lost. Sending does not wait for a confirm, and blocks only while
+    /// 1,024 other messages are queued for the connection. The message is transient: it need not survive a restart of
+    /// its queue's nodes.
     #[must_use]
     pub fn rapid(mut self) -> Self {
         self.kind = Kind::Rapid;
@@ -261,7 +259,7 @@ impl Message {
         &self.fields.message_id
     }
 
-    /// The message as AMQP carries it.
+    /// Encodes the message for AMQP.
     pub(crate) fn encode(&self) -> Result<Encoded, MessageError> {
         let text = |what, text: &Option<String>| text.as_ref().map(|text| short(what, text)).transpose();
         let fields = &self.fields;
@@ -291,7 +289,7 @@ impl Message {
     }
 }
 
-/// A message ready for the wire.
+/// An encoded message.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Encoded {
     pub(crate) exchange: ShortStr,
@@ -300,7 +298,7 @@ pub(crate) struct Encoded {
     pub(crate) body: Bytes,
 }
 
-/// A name as AMQP carries it.
+/// Converts a name to an AMQP short string.
 pub(crate) fn short(what: &'static str, text: &str) -> Result<ShortStr, MessageError> {
     text.try_into().map_err(|TooLong(length)| MessageError::TooLong { what, length })
 }
@@ -309,7 +307,7 @@ pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A header, or an argument of an exchange or a queue, in AMQP's types.
+/// Converts a header, or an argument of an exchange or a queue, to AMQP's types.
 pub(crate) fn header(name: &str, value: &Json) -> Result<(ShortStr, Value), MessageError> {
     Ok((short("the name of a header or argument", name)?, wire(value)?))
 }
@@ -327,7 +325,7 @@ fn wire(value: &Json) -> Result<Value, MessageError> {
     })
 }
 
-/// The other way. Octets that are no text are shown as far as they are.
+/// Converts an AMQP value to JSON. Invalid UTF-8 is replaced.
 fn json(value: &Value) -> Json {
     match value {
         Value::Void => Json::Null,
@@ -347,7 +345,7 @@ fn headers(table: &FieldTable) -> BTreeMap<String, Json> {
     table.iter().map(|(name, value)| (String::from_utf8_lossy(&name).into_owned(), json(&value))).collect()
 }
 
-/// A message that a consumer has got.
+/// A message that a consumer has received.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// The queue that it came from.
@@ -396,37 +394,37 @@ impl Delivery {
         }
     }
 
-    /// The message's id; empty if its publisher gave it none.
+    /// The message's id; empty if the publisher set none.
     #[must_use]
     pub fn message_id(&self) -> &str {
         &self.fields.message_id
     }
 
-    /// The kind of event, if the publisher named it.
+    /// The event name, if the publisher set one.
     #[must_use]
     pub fn event(&self) -> Option<&str> {
         self.fields.kind.as_deref()
     }
 
-    /// What the body is, as a media type.
+    /// The media type of the body.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         self.fields.content_type.as_deref()
     }
 
-    /// The message that this one belongs to.
+    /// The correlation id.
     #[must_use]
     pub fn correlation_id(&self) -> Option<&str> {
         self.fields.correlation_id.as_deref()
     }
 
-    /// The queue that its sender wants replies in.
+    /// The queue for replies.
     #[must_use]
     pub fn reply_to(&self) -> Option<&str> {
         self.fields.reply_to.as_deref()
     }
 
-    /// A header.
+    /// The value of a header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&Json> {
         self.fields.headers.get(name)
@@ -438,13 +436,13 @@ impl Delivery {
         self.header(GROUP)?.as_str()
     }
 
-    /// The schema that the body follows, if the publisher named it.
+    /// The id of the body's schema, if the publisher set one.
     #[must_use]
     pub fn schema(&self) -> Option<&str> {
         self.header(SCHEMA)?.as_str()
     }
 
-    /// The W3C trace context that the publisher passed on.
+    /// The W3C trace context, if the publisher set one.
     #[must_use]
     pub fn trace_parent(&self) -> Option<&str> {
         self.header(TRACE_PARENT)?.as_str()
@@ -469,12 +467,12 @@ mod tests {
             .event("made");
         let Encoded { exchange, routing_key, properties, body } = message.encode().unwrap();
         let got = Delivery::new("q", exchange.as_str(), routing_key.as_str(), true, (properties, body));
-        // Its id is also the key by which queues know it again.
+        // The id is also the default deduplication key.
         let sent = message.clone().header(DEDUPLICATION, message.message_id());
         assert_eq!(got.fields, sent.fields);
         assert_eq!((got.event(), got.json::<Vec<u8>>().unwrap()), (Some("made"), vec![1, 2]));
         assert_eq!((got.group(), got.header("x-group-id")), (Some("customer-7"), Some(&"customer-7".into())));
-        // The same as an outbox keeps it.
+        // The properties also survive the JSON form in which an outbox stores them.
         let kept = serde_json::to_string(&message.fields).unwrap();
         assert_eq!(serde_json::from_str::<Fields>(&kept).unwrap(), message.fields);
     }

@@ -28,20 +28,20 @@ const READS_UNCOMMITTED: &str = "show session variables \
                                  where variable_name in ('transaction_isolation', 'tx_isolation') \
                                  and value = 'READ-UNCOMMITTED'";
 
-/// The application's MySQL or MariaDB database.
+/// The outbox and inbox store for a MySQL or MariaDB database.
 #[derive(Clone, Debug)]
 pub struct MySql {
     pool: MySqlPool,
 }
 
 impl MySql {
-    /// The database behind a pool.
+    /// Creates a store that uses this connection pool.
     #[must_use]
     pub const fn new(pool: MySqlPool) -> Self {
         Self { pool }
     }
 
-    /// Its connections.
+    /// The connection pool.
     #[must_use]
     pub const fn pool(&self) -> &MySqlPool {
         &self.pool

@@ -1,4 +1,4 @@
-//! The broker's nodes, and which of them to try next.
+//! The broker's nodes, and the order in which connections try them.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,11 @@ use warren_amqp_client::{Client, ClientError, ConnectOptions, Uri};
 
 use crate::backoff::Backoff;
 
-/// How long to wait for a node before the next one is tried.
+/// The timeout for connecting to one node.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Seconds between heartbeats. A dead connection is noticed within two of them.
+/// The heartbeat interval in seconds. A dead connection is detected within two intervals.
 const HEARTBEAT: u16 = 10;
-/// Waits between rounds in which no node could be reached.
+/// The delays between rounds in which no node was reachable.
 const RECONNECT: Backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(5) };
 
 /// All nodes that the application knows.
@@ -29,8 +29,7 @@ impl Nodes {
         Self { uris, name, failed }
     }
 
-    /// Connects to a node that is believed to be up. Connections with different numbers begin with
-    /// different nodes.
+    /// Connects to a node that is believed to be up. Connections with different numbers prefer different nodes.
     pub(crate) async fn connect(&self, number: usize) -> Result<Client, ClientError> {
         let place = self.next(number);
         let connect_options = ConnectOptions {
@@ -44,8 +43,8 @@ impl Nodes {
         connected
     }
 
-    /// The same, until it succeeds or all nodes refuse this application. One alone may do so
-    /// because it has just started.
+    /// Retries [`Self::connect`] until it succeeds or all nodes reject the application. A rejection by one node is not
+    /// final, because that node may have just started.
     pub(crate) async fn connect_at_last(&self, number: usize) -> Result<Client, ClientError> {
         let mut rounds: u32 = 0;
         loop {
@@ -55,7 +54,7 @@ impl Nodes {
                     Ok(client) => return Ok(client),
                     Err(error) => error,
                 };
-                // An outage is told of, but not in every second of it.
+                // Log an outage at growing intervals.
                 if rounds.is_power_of_two() {
                     tracing::warn!(%error, "cannot connect");
                 }
@@ -69,8 +68,8 @@ impl Nodes {
         }
     }
 
-    /// Of nodes that never failed the one for this number, else the one whose failure is longest
-    /// ago.
+    /// The next node to try: the first one from this number on that has not failed, or else the one with the oldest
+    /// failure.
     fn next(&self, number: usize) -> usize {
         let failed = self.failed.lock();
         let count = failed.len();
@@ -79,7 +78,7 @@ impl Nodes {
     }
 }
 
-/// The waits of one who connects again and again. A connection that held for long was a good one.
+/// The backoff between reconnections. A long-lived connection resets it.
 #[derive(Debug)]
 pub(crate) struct Pace {
     failed: u32,
@@ -91,17 +90,17 @@ impl Pace {
         Self { failed: 0, since: Instant::now() }
     }
 
-    /// A connection begins.
+    /// Records that a connection was established.
     pub(crate) fn begin(&mut self) {
         self.since = Instant::now();
     }
 
-    /// The connection was of use.
+    /// Resets the backoff after a connection has made progress.
     pub(crate) const fn reset(&mut self) {
         self.failed = 0;
     }
 
-    /// It was lost: how long to wait before the next one.
+    /// Records a lost connection, and returns the delay before the next attempt.
     pub(crate) fn wait(&mut self) -> Duration {
         if self.since.elapsed() > RECONNECT.longest {
             self.reset();
@@ -111,8 +110,7 @@ impl Pace {
     }
 }
 
-/// Whether the node answers, and does not let this application in: a wrong password, no such virtual
-/// host.
+/// Whether the node has rejected the application, for example because of a wrong password or an unknown virtual host.
 fn is_refusal(error: &ClientError) -> bool {
     matches!(error, ClientError::Closed { code: 403 | 530, .. } | ClientError::NoMechanism { .. })
 }

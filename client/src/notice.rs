@@ -1,5 +1,5 @@
-//! Notices: the broker tells a publisher what became of its message after the confirm. Only Warren
-//! does; docs/delivery.md has the headers.
+//! Notices, with which the broker reports the outcome of a message after the confirm. They require Warren;
+//! docs/delivery.md describes the headers.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::message::{Delivery, Message, millis};
 const NOTIFY: &str = "x-notify";
 const CHECK_AFTER: &str = "x-check-after";
 
-/// What became of a message in a queue.
+/// The outcome of a message in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -16,37 +16,37 @@ pub enum Outcome {
     Acknowledged,
     /// A consumer has rejected it.
     Rejected,
-    /// Its time was over before a consumer had it.
+    /// It expired before it was consumed.
     Expired,
-    /// The queue was too long, or the message was delivered too often.
+    /// The queue exceeded its length limit, or the message exceeded its delivery limit.
     Dropped,
     /// The queue was purged.
     Purged,
-    /// It is still there after the time of [`Message::check_after`]. Another notice follows when it
-    /// leaves the queue.
+    /// It is still in the queue after the time set with [`Message::check_after`]. Another notice follows when it leaves
+    /// the queue.
     Waiting,
 }
 
-/// What the broker tells of a message. It may tell it twice.
+/// The broker's report on the outcome of a message. The same notice may be delivered twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The message's id.
     pub message_id: String,
-    /// What became of it.
+    /// The message's outcome.
     pub outcome: Outcome,
-    /// The queue that it was in. A message that reaches several queues has a notice from each.
+    /// The queue that held the message. A message that reaches several queues causes a notice from each.
     pub queue: String,
 }
 
 impl Message {
-    /// Has the broker tell in that queue when a consumer has acknowledged the message, or why none
-    /// will. [`Delivery::notice`] reads it there.
+    /// Requests a [`Notice`] in `queue` when the message is acknowledged, or leaves its queue for another reason. Read
+    /// it with [`Delivery::notice`]. This requires Warren.
     #[must_use]
     pub fn notify(self, queue: impl Into<String>) -> Self {
         self.header(NOTIFY, queue.into())
     }
 
-    /// The same, and the broker also tells if the message still waits after that time.
+    /// Like [`notify`](Self::notify), with an additional notice if the message is still in its queue after `time`.
     #[must_use]
     pub fn check_after(self, time: Duration, queue: impl Into<String>) -> Self {
         self.notify(queue).header(CHECK_AFTER, millis(time))
@@ -54,7 +54,7 @@ impl Message {
 }
 
 impl Delivery {
-    /// What the broker tells of a message, if this is a notice.
+    /// Parses this delivery as a notice. Returns `None` if it is not one.
     #[must_use]
     pub fn notice(&self) -> Option<Notice> {
         let outcome = match self.header("x-outcome")?.as_str()? {

@@ -1,5 +1,5 @@
-//! What traces and metrics tell of messages. The names are OpenTelemetry's for messaging;
-//! docs/applications.md lists them.
+//! Spans and metrics for messages. The names follow OpenTelemetry's messaging conventions, and docs/applications.md
+//! lists them.
 
 use tracing::Span;
 
@@ -21,7 +21,7 @@ pub(crate) fn sending(message: &Message) -> Span {
     )
 }
 
-/// The span around handling a message. What the handler logs is within it.
+/// The span around handling a message, which includes the handler's log events.
 pub(crate) fn handling(delivery: &Delivery, attempt: u32) -> Span {
     tracing::info_span!(
         "process",
@@ -35,7 +35,7 @@ pub(crate) fn handling(delivery: &Delivery, attempt: u32) -> Span {
     )
 }
 
-/// A message that is being sent, or handled. Without the feature `metrics` this is nothing.
+/// Measures the sending or handling of one message. Without the feature `metrics`, it does nothing.
 pub(crate) struct Watch {
     #[cfg(feature = "metrics")]
     since: std::time::Instant,
@@ -94,7 +94,7 @@ impl Watch {
     pub(crate) const fn handled(self, _: bool) {}
 }
 
-/// How many messages an outbox has of each status.
+/// Reports the number of messages of each status in an outbox.
 #[cfg(feature = "metrics")]
 pub(crate) fn outbox(name: &str, counts: &std::collections::BTreeMap<Status, i64>) {
     for (status, text) in

@@ -1,4 +1,4 @@
-//! Tells errors that a message is to blame for from those that any message would have met.
+//! Distinguishes outages, which would affect any message, from errors that a specific message causes.
 
 use std::error::Error;
 use std::iter::successors;
@@ -20,8 +20,7 @@ const MYSQL_PACKET_TOO_LARGE: u16 = 1153;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 const SQLITE: [u32; 4] = [5, 6, 10, 13];
 
-/// Whether a database or the broker cannot be reached or used for now. What the error was made of
-/// counts, too.
+/// Whether the error, or any of its sources, shows that a database or the broker is temporarily unavailable.
 pub(crate) fn is_outage(error: &(dyn Error + 'static)) -> bool {
     successors(Some(error), |error| (*error).source()).any(|error| {
         #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
@@ -50,7 +49,7 @@ fn is_database_outage(error: &sqlx::Error) -> bool {
     }
 }
 
-/// An SQLSTATE has five characters. SQLite's codes are numbers, whose lowest byte is the kind.
+/// An SQLSTATE has five characters. SQLite's codes are numbers, whose lowest byte is the primary code.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 fn is_outage_code(code: &str) -> bool {
     match code.parse::<u32>() {
@@ -74,11 +73,11 @@ mod tests {
     #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
     #[test]
     fn databases_say_whether_it_may_work_later() {
-        // A snapshot that is too old, a deadlock, a server that starts.
+        // An outdated snapshot, a deadlock, and a server that is starting.
         for code in ["5", "517", "40P01", "57P03", "25006"] {
             assert!(is_outage_code(code), "{code}");
         }
-        // A key that exists, in both; a statement that took too long; a value that is too large for an index.
+        // A duplicate key in both databases, a statement timeout, and a value that is too large for an index.
         for code in ["1555", "23505", "57014", "54000"] {
             assert!(!is_outage_code(code), "{code}");
         }

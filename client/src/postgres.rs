@@ -8,32 +8,32 @@ use crate::sql::stores;
 
 const TABLES_EXIST: &str =
     "select to_regclass('warren_outbox') is not null and to_regclass('warren_inbox') is not null";
-/// Who makes the tables at the same time waits for this lock.
+/// The advisory lock that serializes the creation of the tables.
 const MAKING_TABLES: i64 = 0x7761_7272_656e;
 const NO_ACTIVE_TRANSACTION: &str = "25P01";
 
-/// The application's PostgreSQL database.
+/// The outbox and inbox store for a PostgreSQL database.
 #[derive(Clone, Debug)]
 pub struct Postgres {
     pool: PgPool,
 }
 
 impl Postgres {
-    /// The database behind a pool.
+    /// Creates a store that uses this connection pool.
     #[must_use]
     pub const fn new(pool: PgPool) -> Self {
         Self { pool }
     }
 
-    /// Its connections.
+    /// The connection pool.
     #[must_use]
     pub const fn pool(&self) -> &PgPool {
         &self.pool
     }
 
     async fn make_tables(&self) -> Result<(), DatabaseError> {
-        // Even `create … if not exists` takes a right that applications need not have, and waits for
-        // all that write, who then wait for it.
+        // Even `create … if not exists` needs a privilege that applications may lack. It also waits for all open
+        // writers, and blocks new ones meanwhile.
         if sqlx::query_scalar(TABLES_EXIST).fetch_one(&self.pool).await? {
             return Ok(());
         }

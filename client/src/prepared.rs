@@ -1,6 +1,6 @@
-//! Prepared messages: the broker keeps a message back until the application has decided, and asks if
-//! it does not. For applications whose database has no outbox here. Only Warren does this;
-//! docs/delivery.md has the policy that a queue for prepared messages needs.
+//! Prepared messages: the broker holds a message until the application commits or rolls it back, and sends a check-back
+//! if no decision arrives. They serve applications whose database has no outbox store. They require Warren;
+//! docs/delivery.md describes the policy for a queue of prepared messages.
 
 use std::future::Future;
 
@@ -11,18 +11,19 @@ use crate::{Broker, SendError};
 const ROUTING_KEY: &str = "x-routing-key";
 const PREPARED: &str = "x-prepared";
 
-/// What an application decides about a prepared message.
+/// The application's answer to a check-back for a prepared message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It is published.
+    /// Publish the message.
     Commit,
-    /// It is dropped.
+    /// Discard the message.
     Rollback,
-    /// Not known yet: the broker asks again.
+    /// The outcome is not known yet. The broker checks again later.
     Later,
 }
 
-/// A message that the broker keeps back. If this is dropped without a decision, the broker asks.
+/// A message that the broker holds until it is committed or rolled back. If this value is dropped without a decision,
+/// the broker sends a check-back.
 #[derive(Debug)]
 #[must_use = "the message is only published once it is committed"]
 pub struct Prepared {
@@ -33,8 +34,8 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Has the message published. To be called after the application's own commit. If this fails,
-    /// the broker asks later.
+    /// Publishes the message. Call this after the application's own transaction has committed. If this fails, the
+    /// broker sends a check-back later.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -54,16 +55,15 @@ impl Prepared {
     async fn decide(self, decision: &str) -> Result<(), SendError> {
         let message = Message::to_queue(self.queue).id(self.id).with_a_key_of_its_own();
         let mut message = message.header(PREPARED, decision);
-        // Otherwise it could overtake the message, or be overtaken.
+        // With another priority, the decision and the message could be reordered.
         message.fields.priority = self.priority;
         self.broker.send(message).await
     }
 }
 
 impl Broker {
-    /// Prepares a message in a queue for prepared messages. Once it is committed, the broker
-    /// publishes it with its routing key to the exchange that the queue's policy names; the
-    /// message's own exchange does not count.
+    /// Stores a message in a queue for prepared messages. When the message is committed, the broker publishes it with
+    /// its routing key to the exchange that the queue's policy names. The message's own exchange is ignored.
     ///
     /// ```no_run
     /// # async fn commit_the_order() -> Result<(), std::io::Error> { Ok(()) }
@@ -103,12 +103,12 @@ impl Broker {
         Ok(prepared)
     }
 
-    /// Answers the broker's questions about messages that were prepared in `prepared` and not
-    /// decided in time. They come in the queue `checks`, which the policy names. `decide` gets the
-    /// message and looks whether the application has committed what belongs to it.
+    /// Starts a consumer that answers check-backs for messages that were prepared in the queue `prepared` and not
+    /// decided in time. Check-backs arrive in the queue `checks`, which the policy names. `decide` receives the
+    /// message, and must look up whether the corresponding transaction has committed.
     ///
-    /// The policy's `interval` should be longer than the application's transactions: a row that is
-    /// not there may still be committed.
+    /// Set the policy's `interval` higher than the duration of the application's transactions, because a missing row
+    /// may belong to a transaction that is still open.
     pub fn answer_checks<F, R>(&self, checks: impl Into<String>, prepared: impl Into<String>, decide: F) -> Running
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,

@@ -1,6 +1,6 @@
-//! A connection that publishes: many messages are under way at a time, and each sender is told what
-//! became of its own. After a lost connection everything that was not confirmed is sent again, in
-//! order, under the same numbers of its session. So a queue that has a message does not take it again.
+//! A publishing connection. It pipelines many messages, and reports each result to its sender. After a lost connection,
+//! all unconfirmed messages are resent in order with their original sequence numbers, so a queue that already has a
+//! message does not store it twice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,47 +18,46 @@ use crate::nodes::{Nodes, Pace};
 use crate::stop::{Stopped, until_stopped};
 use crate::{MessageError, Stats};
 
-/// Nothing is written while more octets than this wait for the socket.
+/// No more messages are written while this many bytes are waiting for the socket.
 const BACKLOG: usize = 1 << 20;
-/// Octets of the buffer in which properties get their number.
+/// The size of the buffer in which sequence numbers are added to properties, in bytes.
 const SCRATCH: usize = 4096;
-/// How often a quiet connection is looked after, and messages that take too long.
+/// The interval for checking heartbeats and send timeouts.
 const TICK: Duration = Duration::from_millis(500);
-/// Messages that wait for a connection at most. Senders wait when there are more.
+/// The maximum number of messages that are queued for a connection. Further senders wait.
 pub(crate) const QUEUED: usize = 1024;
-/// How long messages that may be lost wait for a connection when the application ends.
+/// How long rapid messages wait for a connection during shutdown.
 const LAST_CHANCE: Duration = Duration::from_secs(5);
 
-/// Reply codes that no message is the reason of: the node stops, has no room, or has failed.
+/// Reply codes that no message causes: the node is shutting down, is out of resources, or has failed.
 const NOBODYS_FAULT: [u16; 3] = [320, 506, 541];
 
-/// Why a message is not known to have arrived.
+/// An error from sending a message.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    /// It cannot be sent at all.
+    /// The message is invalid.
     #[error(transparent)]
     Message(#[from] MessageError),
-    /// No queue is bound for it. The broker has dropped it.
+    /// No queue is bound for the message, so the broker has dropped it.
     #[error("no queue is bound for the message")]
     Unroutable,
-    /// A queue has refused it, because it is full or was deleted.
+    /// A queue has refused the message, because the queue is full or was deleted.
     #[error("a queue refused the message: it is full, or was deleted")]
     Refused,
-    /// The broker does not let this application publish it: the exchange does not exist, the user has
-    /// no permission, or the message is too large.
+    /// The broker has rejected the publish: the exchange does not exist, the user lacks the permission, or the message
+    /// is too large.
     #[error("the broker does not take the message: {0}")]
     NotAllowed(String),
-    /// There was no confirm in time. The message may have arrived or not; send it again with the
-    /// same id.
+    /// No confirm arrived within the timeout. The message may or may not have been stored; resend it with the same id.
     #[error("the message was not confirmed within {0:?}")]
     Unconfirmed(Duration),
-    /// The broker does not let this application in, or the application has closed the connection.
+    /// The broker has rejected the connection, or the application has closed it.
     #[error("no connection: {0}")]
     Connection(String),
 }
 
 impl SendError {
-    /// For metrics.
+    /// The value of the metrics label `error.type`.
     #[cfg(feature = "metrics")]
     pub(crate) const fn kind(&self) -> &'static str {
         match self {
@@ -72,72 +71,70 @@ impl SendError {
     }
 }
 
-/// A message and who waits for what becomes of it.
+/// A message, and the channel for its result.
 #[derive(Debug)]
 pub(crate) struct Sending {
     pub(crate) message: Encoded,
-    /// Its number in the session, once it has been sent.
+    /// Its sequence number in the session, once it has been sent.
     pub(crate) number: Option<u64>,
-    /// How long it may take, and until when that is. One look at all messages now and then costs much
-    /// less than a timer for each.
+    /// Its timeout, and the resulting deadline. A periodic scan of all messages is much cheaper than a timer for each.
     pub(crate) patience: Duration,
     pub(crate) until: Instant,
-    /// `None`: nobody does, and it is not sent twice.
+    /// `None` if no sender waits for the result. Such a message is never resent.
     pub(crate) answer: Option<oneshot::Sender<Result<(), SendError>>>,
 }
 
 impl Sending {
     fn end(self, result: Result<(), SendError>) {
         if let Some(answer) = self.answer {
-            // The sender may have given up.
+            // The sender may have stopped waiting.
             let _ = answer.send(result);
         }
     }
 
-    /// Tells the sender if it has waited for long enough. Returns whether that was so.
+    /// Fails the send if its deadline has passed, and returns whether it did.
     fn expire(&mut self, now: Instant) -> bool {
         let late = self.answer.take_if(|_| self.until <= now);
         late.map(|answer| answer.send(Err(SendError::Unconfirmed(self.patience)))).is_some()
     }
 
-    /// Whether the sender has given up.
+    /// Whether the sender has stopped waiting.
     fn is_given_up(&self) -> bool {
         self.answer.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 }
 
-/// One of the connections of a [`Broker`](crate::Broker).
+/// The task that runs one publishing connection of a [`Broker`](crate::Broker).
 pub(crate) struct Publisher {
     number: usize,
     nodes: Arc<Nodes>,
     inbox: mpsc::Receiver<Sending>,
-    /// Set when no message comes any more.
+    /// Set when no more messages can arrive.
     is_over: bool,
     window: usize,
     stats: Arc<Counters>,
-    /// The session, which outlives connections, and how many messages have numbers in it.
+    /// The session, which outlives connections, and its last assigned sequence number.
     session: u128,
     numbered: u64,
-    /// A buffer for properties with their number.
+    /// A buffer for adding sequence numbers to properties.
     scratch: BytesMut,
-    /// To be sent next.
+    /// The messages to send next.
     waiting: VecDeque<Sending>,
-    /// By delivery tag, from `first_tag` on; `None` where the answer has come.
+    /// The messages in flight, by delivery tag from `first_tag` on; `None` for those that were answered.
     sent: VecDeque<Option<Sending>>,
     first_tag: u64,
     unanswered: usize,
-    /// So many of the next messages are sent one by one: the broker has closed the channel because
-    /// of one of them.
+    /// The number of messages to send one at a time, to find the one that made the broker close the channel.
     suspects: usize,
-    /// The header of this returned message comes next.
+    /// A returned message whose header frame is expected next.
     returning: Option<basic::Return>,
-    /// Whether the broker has decided on a message since the connection was made.
+    /// Whether the broker has answered any message on this connection.
     has_answers: bool,
-    /// When it was last looked for messages that take too long.
+    /// The time of the last scan for timeouts.
     looked: Instant,
 }
 
-/// What all publishers of a broker have counted.
+/// The counters that all publishing connections of a broker share.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     sent: AtomicU64,
@@ -188,7 +185,7 @@ impl Publisher {
         }
     }
 
-    /// Runs until it is told to stop, or all senders are gone, and all messages have their answers.
+    /// Runs until it is stopped or all senders are dropped, and all messages have their results.
     pub(crate) async fn run(mut self, mut stopped: Stopped) {
         let (nodes, mut pace) = (Arc::clone(&self.nodes), Pace::new());
         loop {
@@ -201,7 +198,7 @@ impl Publisher {
                     self.stats.connections.fetch_add(1, Relaxed);
                     pace.begin();
                     match self.publish(&mut client, &mut stopped).await {
-                        // Everything has its answer: an error on closing does not matter.
+                        // All messages have their results, so an error on closing is harmless.
                         Ok(()) => return drop(client.close().await),
                         Err(error) => self.begin_again(&error),
                     }
@@ -219,8 +216,7 @@ impl Publisher {
         }
     }
 
-    /// Ends what senders have waited for long enough. What is under way keeps its place, but is not sent
-    /// again.
+    /// Fails the sends that have timed out. A message in flight keeps its delivery tag, but is not resent.
     fn expire(&mut self) {
         let now = Instant::now();
         if now - self.looked < TICK {
@@ -236,8 +232,8 @@ impl Publisher {
         self.waiting.retain_mut(|sending| !sending.expire(now));
     }
 
-    /// Ends when no message comes any more and nobody waits for those that are here. Those for which
-    /// nobody ever does have a little time to find a connection.
+    /// Completes when no more messages can arrive and no sender waits for a queued one. Rapid messages get
+    /// [`SHUTDOWN_GRACE`] to find a connection.
     async fn until_nobody_waits(&mut self, stopped: &mut Stopped) {
         while tokio::time::timeout(TICK, until_stopped(stopped)).await.is_err() {
             self.expire();
@@ -258,7 +254,8 @@ impl Publisher {
         }
     }
 
-    /// The broker does not let this application in. That may change: a password is corrected.
+    /// Fails all queued messages because the broker has rejected the connection. The task keeps retrying, because the
+    /// cause, such as a wrong password, may be fixed.
     fn refuse(&mut self, error: &ClientError) {
         tracing::error!(%error, "the broker refuses the connection");
         while let Some(sending) = self.waiting.pop_front().or_else(|| self.inbox.try_recv().ok()) {
@@ -267,7 +264,7 @@ impl Publisher {
         self.suspects = 0;
     }
 
-    /// Puts back what was sent and not answered.
+    /// Requeues the unanswered messages after a lost connection.
     fn begin_again(&mut self, error: &ClientError) {
         tracing::warn!(%error, unconfirmed = self.unanswered, "connection lost");
         let mut unanswered: Vec<Sending> =
@@ -317,7 +314,7 @@ impl Publisher {
             };
             client.turn(wake).await?;
             if stop {
-                // What is in it still comes.
+                // Messages that are already queued are still received.
                 self.inbox.close();
             }
             match next {
@@ -331,7 +328,7 @@ impl Publisher {
         }
     }
 
-    /// Writes what the window has room for. `resumes` says whether the broker knows sessions.
+    /// Writes as many messages as the window allows. `resumes` is true if the broker supports sessions.
     fn fill(&mut self, client: &mut Client, resumes: bool) {
         let frame_max = client.frame_max();
         let before = self.sent.len();
@@ -348,13 +345,13 @@ impl Publisher {
             let publish = basic::Publish { exchange, routing_key, mandatory, ..Default::default() };
             let number = *sending.number.get_or_insert(self.numbered + 1);
             self.numbered = self.numbered.max(number);
-            // Numbers are sent in ascending order, so the first one that is under way is the lowest.
+            // Numbers are sent in ascending order, so the first message in flight has the lowest.
             let floor = self.sent.front().and_then(|first| first.as_ref()?.number).unwrap_or(number);
             let sequence = Sequence { session: self.session, number, floor };
             let numbered = (resumes && mandatory).then(|| sequence.write(properties, &mut self.scratch));
             client.out.publish(CHANNEL, &publish, numbered.as_ref().unwrap_or(properties), body, frame_max);
             if !mandatory {
-                // It is not sent again: only its place is kept.
+                // It is never resent, so only its delivery tag is needed.
                 sending.message = Encoded::default();
             }
             self.unanswered += 1;
@@ -379,8 +376,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// A message came back because no queue is bound for it. The broker confirms it next. (The same
-    /// id may be under way to several places.)
+    /// Fails a message that the broker has returned as unroutable. Its confirm follows. The destination is compared
+    /// too, because messages with the same id may be in flight to several.
     fn returned(&mut self, to: &basic::Return, id: &Bytes) {
         let is_it = |sending: &Sending| {
             let message = &sending.message;

@@ -1,4 +1,4 @@
-//! Outboxes and inboxes in SQLite: for applications with a small database, or with none.
+//! Outboxes and inboxes in SQLite, for applications with a small database or none.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,34 +9,34 @@ use sqlx::{Connection, SqliteConnection, SqlitePool};
 use crate::outbox::DatabaseError;
 use crate::sql::stores;
 
-/// How long a writer waits for another one.
+/// How long a writer waits for another writer's lock.
 const BUSY: Duration = Duration::from_secs(10);
 
-/// The application's SQLite database.
+/// The outbox and inbox store for an SQLite database.
 #[derive(Clone, Debug)]
 pub struct Sqlite {
     pool: SqlitePool,
 }
 
 impl Sqlite {
-    /// The database behind a pool.
+    /// Creates a store that uses this connection pool.
     #[must_use]
     pub const fn new(pool: SqlitePool) -> Self {
         Self { pool }
     }
 
-    /// A database in a file, made if it is missing: for applications that have none.
+    /// Opens a database file, and creates it if it is missing. Use this if the application has no database of its own.
     ///
     /// # Errors
-    /// The file cannot be used.
+    /// The file cannot be opened or created.
     pub async fn open(file: impl AsRef<Path>) -> Result<Self, sqlx::Error> {
         let options = SqliteConnectOptions::new().filename(file).create_if_missing(true).busy_timeout(BUSY);
-        // What was committed outlives a power failure.
+        // Commits must survive a power failure.
         let options = options.journal_mode(SqliteJournalMode::Wal).synchronous(SqliteSynchronous::Full);
         Ok(Self::new(SqlitePool::connect_with(options).await?))
     }
 
-    /// Its connections.
+    /// The connection pool.
     #[must_use]
     pub const fn pool(&self) -> &SqlitePool {
         &self.pool
@@ -48,7 +48,7 @@ impl Sqlite {
     }
 }
 
-/// Numbers as a JSON array, which `json_each` takes apart: SQLite has no arrays.
+/// Formats numbers as a JSON array for `json_each`, because SQLite has no arrays.
 fn array(numbers: &[i64]) -> String {
     let numbers: Vec<String> = numbers.iter().map(i64::to_string).collect();
     format!("[{}]", numbers.join(","))

@@ -1,4 +1,4 @@
-//! How tasks are told to stop: a flag that is set, or whose owner is gone.
+//! The stop signal for tasks: a flag that is set, or whose sender is dropped.
 
 use tokio::sync::watch;
 
@@ -9,11 +9,11 @@ pub(crate) fn is_stopped(stopped: &Stopped) -> bool {
 }
 
 pub(crate) async fn until_stopped(stopped: &mut Stopped) {
-    // An error: the owner is gone.
+    // An error means that the sender was dropped.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Waits. False if it was told to stop meanwhile.
+/// Sleeps for `time`. Returns false if the stop signal interrupts the sleep.
 pub(crate) async fn pause(time: std::time::Duration, stopped: &mut Stopped) -> bool {
     tokio::select! {
         () = tokio::time::sleep(time) => true,

@@ -9,12 +9,12 @@ use warren_amqp_client::{CHANNEL, Client};
 use crate::message::{header, millis, short};
 use crate::{ConnectError, MessageError};
 
-/// What a name is of, for errors.
+/// Descriptions of names, for error messages.
 pub(crate) const QUEUE: &str = "the queue's name";
 const EXCHANGE: &str = "the exchange's name";
 
-/// What to declare with [`Broker::declare`](crate::Broker::declare). Declaring what exists already
-/// changes nothing.
+/// A list of exchanges, queues and bindings for [`Broker::declare`](crate::Broker::declare). Declaring a resource that
+/// already exists has no effect.
 ///
 /// ```
 /// use warren_client::Topology;
@@ -39,27 +39,27 @@ enum Step {
 }
 
 impl Topology {
-    /// Nothing yet.
+    /// Creates an empty topology.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A durable exchange of a type: `direct`, `fanout`, `topic`, `headers`, …
+    /// Adds a durable exchange of a type such as `direct`, `fanout`, `topic` or `headers`.
     #[must_use]
     pub fn exchange(mut self, name: impl Into<String>, kind: impl Into<String>) -> Self {
         self.steps.push(Step::Exchange { name: name.into(), kind: kind.into(), arguments: Vec::new() });
         self
     }
 
-    /// A durable queue.
+    /// Adds a durable queue.
     #[must_use]
     pub fn queue(mut self, name: impl Into<String>) -> Self {
         self.steps.push(Step::Queue { name: name.into(), arguments: Vec::new() });
         self
     }
 
-    /// Adds an argument, such as `x-max-length`, to the exchange or queue named last.
+    /// Adds an argument, such as `x-max-length`, to the most recently added exchange or queue.
     #[must_use]
     pub fn argument(mut self, name: impl Into<String>, value: impl Into<Json>) -> Self {
         let named = self.steps.iter_mut().rev().find_map(|step| match step {
@@ -72,23 +72,22 @@ impl Topology {
         self
     }
 
-    /// Has the queue named last take each message only once within that time, however often it is
-    /// sent: again by this library after a lost connection, or again by the application with the
-    /// same [id](crate::Message::id) or [key](crate::Message::idempotency_key). The queue's replicas
-    /// remember the keys together with the messages, so no failover forgets them. This needs Warren;
-    /// RabbitMQ's plugin forgets a key when its message leaves the queue.
+    /// Enables deduplication for the most recently added queue. Within the window `within`, the queue stores each
+    /// message only once, whether this library resends it after a lost connection, or the application resends it with
+    /// the same [id](crate::Message::id) or [key](crate::Message::idempotency_key). The keys are replicated together
+    /// with the messages, so they survive a failover. This requires Warren; RabbitMQ's plugin forgets a key when its
+    /// message leaves the queue.
     ///
-    /// Unlike an [`inbox`](crate::inbox) this costs consumers nothing, but it only keeps out what a
-    /// publisher sends twice: a consumer that dies before it has acknowledged still gets its
-    /// message again. Do not use it for a queue to which dead letters come back: within that time
-    /// they are dropped, too.
+    /// Unlike an [`inbox`](crate::inbox), deduplication costs consumers nothing, but it removes only duplicate
+    /// publishes. A message is still redelivered if its consumer dies before acknowledging it. Do not enable it on a
+    /// queue to which dead-lettered messages return, because they would be dropped as duplicates within the window.
     #[must_use]
     pub fn takes_once(self, within: Duration) -> Self {
         self.argument("x-message-deduplication", true).argument("x-cache-ttl", millis(within))
     }
 
-    /// Enables message groups for the queue named last. The messages of a [group](crate::Message::group) are then
-    /// handled one at a time and in order, with any number of consumers and any
+    /// Enables message groups for the most recently added queue. The messages of a [group](crate::Message::group) are
+    /// then handled one at a time and in order, with any number of consumers and any
     /// [concurrency](crate::Consumer::concurrency). This requires Warren.
     #[must_use]
     pub fn message_groups(self) -> Self {

@@ -1,4 +1,4 @@
-//! The trace that a message belongs to: what a handler sends belongs to the trace of what it handles.
+//! Trace context propagation: messages that a handler sends inherit the trace of the message that it handles.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -7,19 +7,19 @@ use serde_json::Value as Json;
 
 use crate::message::{Delivery, TRACE_PARENT};
 
-/// What W3C's trace context consists of.
+/// The headers of the W3C trace context.
 const HEADERS: [&str; 2] = [TRACE_PARENT, "tracestate"];
 
 tokio::task_local! {
     static HANDLED: BTreeMap<String, Json>;
 }
 
-/// The headers of a trace context that a message begins with.
+/// The trace context headers that a new message inherits.
 pub(crate) fn inherited() -> BTreeMap<String, Json> {
     HANDLED.try_with(Clone::clone).unwrap_or_default()
 }
 
-/// Handles a message within its trace.
+/// Runs a handler with the trace context of its delivery.
 pub(crate) fn within<F: Future>(delivery: &Delivery, handling: F) -> impl Future<Output = F::Output> {
     let context = HEADERS.iter().filter_map(|name| Some(((*name).to_owned(), delivery.header(name)?.clone())));
     HANDLED.scope(context.collect(), handling)

@@ -1,6 +1,5 @@
-//! A checkpoint (§3): the derived state of a queue at a committed and durable index, the base of
-//! its log, and its whole epoch history. A checkpoint at the base, where nothing is live, is also
-//! what a mirror starts anew from (§5.3).
+//! A checkpoint (§3) holds the derived state of a queue at a committed and durable index, the base of its log, and its
+//! complete epoch history. Mirrors are rebuilt from a checkpoint at the base, where no message is live (§5.3).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -12,22 +11,23 @@ use crate::queue_state::QueueState;
 use crate::types::{Epoch, Index, Offset, Position, QueueId};
 
 const VERSION: u8 = 4;
-/// The same, followed by notes. Written only if there are any, so that a rollback can read the others.
+/// [`VERSION`] followed by notes. Used only if there are notes, so that other checkpoints stay readable after a
+/// rollback.
 const VERSION_WITH_NOTES: u8 = 5;
 
-/// Why bytes are not a checkpoint of this queue.
+/// An error from decoding a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    /// The bytes are not what was written.
+    /// The checksum does not match.
     #[error("checkpoint fails its checksum")]
     Checksum,
-    /// Written by a version that this one does not know.
+    /// The format version is unknown.
     #[error("checkpoint version {0} is not known here")]
     Version(u8),
-    /// It belongs to another queue.
+    /// The checkpoint belongs to another queue.
     #[error("checkpoint is of queue {0}")]
     Queue(QueueId),
-    /// Its contents are impossible.
+    /// The contents are invalid.
     #[error("checkpoint is malformed: {0}")]
     Malformed(&'static str),
 }
@@ -72,8 +72,7 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole
     out.freeze()
 }
 
-/// Encodes the checkpoint for a mirror that starts anew. Nothing is live at the log's base, and the
-/// sessions are the current ones (§5.3).
+/// Encodes the checkpoint from which a mirror is rebuilt. It has no live messages, and the current sessions (§5.3).
 pub(crate) fn encode_base(queue: QueueId, epoch: Epoch, log: &Log, queue_state: &QueueState) -> Bytes {
     let whole = Whole { at: queue_state.applied(), from: epoch };
     encode_with(queue, log, &queue_state.at_base(log.base(), log.base_offset()), whole)
@@ -88,15 +87,15 @@ pub(crate) struct Checkpoint {
     pub(crate) base_offset: Offset,
     /// The first position of every epoch up to the queue state's index.
     pub(crate) history: Vec<Position>,
-    /// The epoch starts among them that are marked unclean (§6.3).
+    /// The epoch starts in `history` that are marked unclean (§6.3).
     pub(crate) unclean: Vec<Position>,
-    /// When the copy is complete. This may be after the queue state's index.
+    /// The point at which the replica is complete. It may be after the queue state's index.
     pub(crate) whole: Whole,
     /// The sparse map of the log.
     pub(crate) marks: Marks,
     /// Bytes of log up to the queue state's index, counted as in `marks`.
     pub(crate) bytes: u64,
-    /// The state; its index is the checkpoint's.
+    /// The queue state, whose index is the checkpoint's.
     pub(crate) queue_state: QueueState,
 }
 
@@ -161,7 +160,7 @@ impl Checkpoint {
         Ok(Self { base, base_offset, history, unclean, whole, marks, bytes, queue_state })
     }
 
-    /// The log (empty after the checkpoint's index) and the queue state.
+    /// Returns the log, which ends at the checkpoint's index, and the queue state.
     pub(crate) fn open(self) -> (Log, QueueState) {
         let epochs = (self.history, self.unclean, self.whole);
         let end = (self.queue_state.applied(), self.queue_state.next_offset(), self.queue_state.time());

@@ -1,5 +1,4 @@
-//! Encodes and decodes the values of the core: little-endian numbers and LEB128 varints. Every read
-//! is bounds-checked, and nothing here ever panics.
+//! Encoding primitives: little-endian integers and LEB128 varints. Reads are bounds-checked and never panic.
 
 use bytes::{BufMut, Bytes, BytesMut};
 pub(crate) use warren_message::Malformed;
@@ -7,7 +6,7 @@ use warren_message::{MessageState, RemoteQueue};
 
 use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session, SessionKind};
 
-/// Takes values from the front of a slice.
+/// Reads values from the front of a slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -70,8 +69,8 @@ impl<'a> Reader<'a> {
         Err(Malformed("number too long"))
     }
 
-    /// Reads the number of items that follow, each of which takes at least `each` bytes. The number
-    /// is refused if the rest is too short for that, so garbage never causes a large allocation.
+    /// Reads an item count, where each item takes at least `each` bytes. A count that the remaining input cannot hold
+    /// is rejected, so corrupt input never causes a large allocation.
     pub(crate) fn count(&mut self, each: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| Malformed("count too large"))?;
         if count.saturating_mul(each.max(1)) > self.remaining() {
@@ -127,18 +126,18 @@ pub(crate) fn put_states<'a>(out: &mut BytesMut, states: impl ExactSizeIterator<
     }
 }
 
-/// The sender of sequences that a queue remembers. Both kinds are encoded as a session. For a queue
-/// of another site, `channel` and `opened` have values that no session has together.
+/// The key of an entry in the session table. Both variants are encoded as a session; a remote queue uses a combination
+/// of `channel` and `opened` that no session has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
     Session(Session),
     RemoteQueue(RemoteQueue),
 }
 
-/// The value of `opened` that stands for a queue of another site.
+/// The value of `opened` that marks a remote queue.
 const NEVER_OPENED: u32 = u32::MAX;
 
-/// Encoders for values that [`BufMut`] does not know.
+/// Encoders for the types that [`BufMut`] does not support.
 pub(crate) trait Writer {
     fn put_varint(&mut self, value: u64);
     fn put_position(&mut self, position: Position);

@@ -1,15 +1,15 @@
-//! Compaction reclaims the space of settled messages that stay in the log because an older message
-//! is live (§3). Each replica goes over its old log by itself, one read at a time, and stores
-//! entries anew without the settled messages ([`record::compact`]).
+//! Compaction reclaims the space of settled messages that stay in the log because an older message is live (§3). Each
+//! replica scans its own log independently, one read at a time, and rewrites entries without the settled messages
+//! ([`record::compact`]).
 //!
-//! Only messages that a checkpoint on disk knows as settled are removed. So every message that is
-//! live after a restart has its body. The checkpoint's index is committed, so the removed messages
-//! are settled for later leaders too. Only an unclean election may elect a leader that lacks such a
-//! settle. It then settles the messages that have no body (§6.3).
+//! A message is removed only if a checkpoint on disk records it as settled, so every message that is live after a
+//! restart still has its body. The checkpoint's index is committed, so later leaders also see the removed messages as
+//! settled. Only an unclean election can elect a leader that lacks such a settle. That leader settles the messages that
+//! have no body (§6.3).
 //!
-//! A *pass* goes over a part of the log of which at most a quarter is live. It goes over that part
-//! again only when at most a quarter of what it left is still live. So compaction reads and writes
-//! no more than a multiple of what was published.
+//! A *pass* scans a part of the log of which at most a quarter is live. The same part is scanned again only when at
+//! most a quarter of the remaining messages is still live. This bounds compaction I/O to a constant multiple of the
+//! published bytes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,67 +23,64 @@ use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
 use crate::types::{Index, Moment, Offset};
 
-/// No pass begins if the live messages are in more ranges than this. Compaction is for few live
-/// messages that keep a long log.
+/// No pass starts if the live messages form more ranges than this. Compaction is meant for a long log that is pinned by
+/// few live messages.
 const FRAGMENTS: usize = 16 << 10;
-/// The approximate length of a pass, as a multiple of the smallest part worth one.
+/// The approximate length of a pass, as a multiple of the minimum length.
 const PARTS: u64 = 8;
 
-/// What a replica remembers of its passes. This is in memory only, so after a restart the replica
-/// goes over the log once more.
+/// The progress of compaction. It is not persisted, so a replica scans its log again after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Compaction {
     pass: Option<Pass>,
     done: Done,
-    /// The log is examined again when fewer messages than this are live. With `None` it is examined
-    /// in any case.
+    /// The log is examined again when fewer messages than this are live. `None` forces an examination.
     again_below: Option<u64>,
 }
 
-/// A pass under way.
+/// A pass in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Pass {
-    /// The ordinal of the checkpoint's write. The pass begins when this is on disk. The writes of
-    /// earlier passes are then on disk too, so the pass reads their results.
+    /// The ordinal of the checkpoint's write. The pass starts when that write is durable. The writes of earlier passes
+    /// are then durable too, so the pass reads their results.
     checkpoint: u64,
     first: Index,
     next: Index,
     last: Index,
-    /// The offset after its last message.
+    /// The offset after the last message of the pass.
     until: Offset,
     /// The messages below `until` that are live in the checkpoint.
     live: RangeSet,
-    /// The size in bytes of the entries after the pass.
+    /// The size of the scanned entries after compaction, in bytes.
     left: u64,
     reading: bool,
     rewritten: bool,
 }
 
-/// The part of the log that passes have gone over, up to `end`.
+/// The part of the log that earlier passes have scanned, up to `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Done {
     end: Index,
     until: Offset,
-    /// The live messages and the bytes that the passes left there.
+    /// The live messages and the bytes that remained in that part.
     messages: u64,
     bytes: u64,
 }
 
 impl Compaction {
-    /// Whether a pass is under way.
+    /// Whether a pass is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.pass.is_some()
     }
 
-    /// Whether enough was settled for a checkpoint that allows a pass, although the log has not
-    /// grown.
+    /// Whether enough messages were settled to justify a checkpoint for a new pass, even if the log has not grown.
     pub(crate) fn is_due(&self, log: &Log, queue_state: &QueueState, least: u64) -> bool {
         let fewer = |below| queue_state.live().len() < below;
         log.span() >= least && self.pass.is_none() && self.again_below.is_none_or(fewer)
     }
 
-    /// Begins a pass if it is worth it. A checkpoint of this queue state was just given to the
-    /// store, with this ordinal.
+    /// Starts a pass if it would reclaim enough space. `checkpoint` is the ordinal of the write that stores
+    /// `queue_state`, which has just been issued.
     pub(crate) fn consider(&mut self, log: &Log, queue_state: &QueueState, checkpoint: u64, least: u64) {
         let live = queue_state.live();
         self.again_below = Some(live.len() - live.len() / 8);
@@ -108,7 +105,7 @@ impl Compaction {
         let (first, (last, until)) = if let Some(fresh_part) = worth {
             (fresh, fresh_part)
         } else {
-            // Messages that earlier passes left may have been settled since.
+            // Messages that survived earlier passes may have been settled since.
             let left: u64 = live.iter().map(|range| done.until.0.min(range.end).saturating_sub(range.start)).sum();
             let saved = u128::from(done.bytes) * u128::from(done.messages.saturating_sub(left));
             let saved = saved / u128::from(done.messages.max(1));
@@ -133,7 +130,7 @@ impl Compaction {
 }
 
 impl ReplicaState {
-    /// Reads the next part for the pass. There is one read at a time, and at most one per tick.
+    /// Requests the next read of the pass. At most one read is in flight, and at most one is issued per tick.
     pub(crate) fn compact_on(&mut self, out: &mut Vec<Action>) {
         let base = self.log.base().index;
         if let Some(pass) = self.compaction.pass.as_mut().filter(|pass| !pass.reading && self.disk.has(pass.checkpoint))
@@ -145,11 +142,11 @@ impl ReplicaState {
         }
     }
 
-    /// Compacts the entries that were read for the pass, where that saves enough.
+    /// Compacts the entries that were read for the pass, skipping those that would not shrink enough.
     pub(crate) fn on_own_read(&mut self, now: Moment, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
         let Some(mut pass) = self.compaction.pass.take_if(|pass| pass.reading && pass.next == first) else { return };
         pass.reading = false;
-        // The entries cannot be read, so the pass ends.
+        // The entries are unreadable, so the pass is abandoned.
         if entries.is_empty() && first > self.log.base().index {
             return;
         }
@@ -158,12 +155,12 @@ impl ReplicaState {
         let mut anew = Vec::new();
         let mut saved = Vec::new();
         for (index, entry) in (first.0..=pass.last.0).map(Index).zip(entries) {
-            // The entry is from an earlier log that was replaced.
+            // The entry belongs to a log that has been replaced since the read.
             if record::position(entry).ok() != self.log.position_at(index) {
                 return;
             }
             pass.next = index.next();
-            // Its checksum was verified, so the entry is intact.
+            // The caller has verified the checksum.
             let compacted = record::compact(entry, live).ok().flatten();
             let compacted = compacted.filter(|_| index > self.log.base().index);
             pass.left += compacted.as_ref().unwrap_or(entry).len() as u64;
@@ -195,7 +192,7 @@ impl ReplicaState {
         self.compaction.again_below = None;
     }
 
-    /// The messages that a mutation takes for live, instead of those in the checkpoint.
+    /// The live set that a mutation uses instead of the checkpoint's.
     fn settled_for(&self, pass: &Pass) -> Option<RangeSet> {
         if mutation::on(Mutation::CompactAboveCheckpoint) {
             return Some(self.queue_state.live().clone());

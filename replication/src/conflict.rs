@@ -1,13 +1,14 @@
-//! Whether a mirror may give up entries that the leader lacks (§5.2).
+//! Decides whether a mirror may truncate entries that the leader lacks (§5.2).
 //!
-//! By the protocol, an elected leader has every committed entry, so such entries were never committed. That holds only
-//! if the leader's disk has kept what it reported. A mirror therefore asks for evidence before it truncates.
+//! The protocol guarantees that an elected leader has every committed entry, which implies that such entries were never
+//! committed. The guarantee holds only if the leader's disk has kept all the data that it reported as durable. A mirror
+//! therefore requires evidence before it truncates.
 
 use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
 use crate::types::{Index, Position};
 
-/// The facts about a leader's log that its message carries.
+/// The information about the leader's log that a message carries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Evidence {
     /// The leader's commit index.
@@ -19,33 +20,34 @@ pub(crate) struct Evidence {
 /// A mirror's response to a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
-    /// Its entries were never committed, or an unclean election has dropped them.
+    /// Truncate: the mirror's entries were never committed, or an unclean election has dropped them.
     Yield,
-    /// Its applied catalog does not show the leader's election yet.
+    /// Wait until the applied catalog shows the leader's election.
     Wait,
-    /// Its entries may be committed. It keeps them, and the leader is replaced.
+    /// Keep the entries, because they may be committed, and ask for another leader.
     Keep,
-    /// The same, and the entries are known to be committed.
+    /// Like `Keep`, but the entries are known to be committed.
     KeepCommitted,
     /// Both logs have committed entries at this index, so neither can replace the other without loss.
     SetAside,
 }
 
 impl ReplicaState {
-    /// The last entry that is known to be committed. After a restart, only later entries show that.
+    /// The last entry that is known to be committed. After a restart, the commit indexes in later entries are the only
+    /// evidence.
     pub(crate) fn committed(&self) -> Position {
         let applied = self.queue_state.applied();
         let noted = self.log.all_pending().map(|pending| pending.entry.committed).max();
         noted.filter(|index| *index > applied.index).and_then(|index| self.log.position_at(index)).unwrap_or(applied)
     }
 
-    /// Whether a mirror has a committed entry that this log must contain, and does not.
+    /// Whether this log lacks a mirror's committed entry that no unclean election has dropped.
     pub(crate) fn lacks(&self, committed: Position) -> bool {
         let is_owed = self.assignment.as_ref().is_some_and(|assignment| committed.epoch >= assignment.unclean);
         is_owed && !self.log.holds(committed) && !mutation::on(Mutation::TrustShortLeader)
     }
 
-    /// Decides about the entries from `theirs.index` on, where the leader's log has another entry than this one.
+    /// Resolves a conflict from `theirs.index` on, where the leader's log has a different entry.
     pub(crate) fn resolve(&self, theirs: Position, leader: Evidence) -> Resolution {
         let Some(ours) = self.log.position_at(theirs.index).filter(|ours| *ours != theirs) else {
             return Resolution::Yield;
@@ -53,9 +55,10 @@ impl ReplicaState {
         let committed = self.committed();
         let is_committed = committed.index >= theirs.index;
         let has_leader_committed = leader.commit >= theirs.index;
-        // Earlier releases do not tell. Their logs are in doubt after a restart that included this node.
+        // Earlier releases do not send `proven`. Their logs are in doubt after a restart that included this node.
         let is_proven = leader.proven.unwrap_or(self.is_proven) || has_leader_committed;
-        // The later epoch has committed nothing if a member never received its start. The earlier one may have.
+        // The later epoch has committed nothing if a member never received its first entry, but the earlier epoch may
+        // have.
         let is_in_doubt = !is_proven && ours.epoch < theirs.epoch;
         if !(is_committed || is_in_doubt) || mutation::on(Mutation::TrustShortLeader) {
             return Resolution::Yield;

@@ -9,9 +9,9 @@ use crate::codec::{Malformed, Reader, Writer};
 /// Counters since the queue was declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Counters {
-    /// Offsets that were given to messages.
+    /// The number of offsets assigned to messages.
     pub stored: u64,
-    /// Accepted publishes, including `duplicates`. A publish that is sent again counts once.
+    /// Accepted publishes, including `duplicates`. A resent publish counts once.
     pub published: u64,
     /// Publishes whose deduplication key was known.
     pub duplicates: u64,

@@ -1,14 +1,14 @@
-//! Damage to this replica's disk (§5.4). Damaged entries do not count as durable, and other
-//! replicas give them back.
+//! Corruption of this replica's log (§5.4). Damaged entries do not count as durable, and are fetched from other
+//! replicas.
 //!
-//! An entry is made once, and its position identifies it. So any replica that holds the position
-//! can give the entry back, leader or not, in sync or not. The entry is put in its place, and
-//! nothing else of the copy changes.
+//! An entry is created once and identified by its position. Any replica that has the position can therefore supply the
+//! entry, regardless of its role and of whether it is in sync. The entry is rewritten in place, and the rest of the log
+//! is unchanged.
 //!
-//! Sometimes the position is not certain: that of the last entry, that of an entry between two
-//! epochs, or any position if the checkpoint is damaged. The copy is then *lost* from there on. It
-//! leaves the sets that count, unless it is the last one that could ever lead. Only after that may
-//! the leader's log replace it.
+//! The position of a damaged entry is unknown if it is the last entry, if it lies between two epochs, or if the
+//! checkpoint is damaged. The replica is then *lost* from that index on. It leaves the in-sync, eligible and trailing
+//! sets, unless it is the last replica that could lead. Only after it has left them may the leader's log replace its
+//! own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,22 +26,21 @@ use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
 use crate::types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
 
-/// Which parts of this copy are damaged, and which entries are being read for other replicas.
+/// The damaged parts of this replica, and the reads in progress for repairs of other replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Damaged {
-    /// The damaged entries. Once an entry was put back, with the ordinal of that write.
+    /// The damaged entries, each with the ordinal of the write that repairs it, once that is issued.
     entries: BTreeMap<Index, Option<u64>>,
-    /// The copy is lost from this index on; 0 means all of it.
+    /// The replica is lost from this index on; 0 means entirely.
     lost: Option<Index>,
-    /// Whether it is lost because its process ended before everything was on disk (§5.7).
+    /// Whether it is lost because its process crashed with unsynced writes (§5.7).
     unsynced: bool,
-    /// When other replicas were first asked for entries, or last gave one back.
+    /// When the repair started, or last received an entry.
     since: Option<Moment>,
     asked: Option<Moment>,
     /// When the damage was last reported to the catalog.
     told: Option<Moment>,
-    /// The entries that other nodes have asked for and that are being read: the first and the last
-    /// index.
+    /// The first and last index that each peer has requested, while the read is in progress.
     wanted: BTreeMap<NodeId, (Index, Index)>,
 }
 
@@ -54,14 +53,14 @@ impl Damaged {
         self.lost = Some(from);
     }
 
-    /// There may have been more entries after the last one (§5.7).
+    /// Records that unsynced entries may have followed the last one (§5.7).
     pub(crate) fn lose_unsynced(&mut self, from: Index) {
         self.unsynced = self.lost.is_none();
         self.lost.get_or_insert(from);
     }
 
-    /// This process was elected with the log that it has. Entries that may have followed are
-    /// reported as missing (§6.3).
+    /// Accepts the loss of the log's tail, because this process won an unclean election with the log that it has.
+    /// Entries that may have followed are reported as missing (§6.3).
     pub(crate) fn give_up(&mut self, last: Index) {
         if self.entries.is_empty() && self.lost == Some(last.next()) {
             *self = Self::default();
@@ -72,12 +71,12 @@ impl Damaged {
         self.lost.is_some()
     }
 
-    /// The entries from this index on were dropped.
+    /// Forgets the damage of truncated entries, from this index on.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.entries.split_off(&from);
     }
 
-    /// The entries up to this index are no longer needed.
+    /// Forgets the damage of released entries, up to this index.
     pub(crate) fn release(&mut self, through: Index) {
         self.entries = self.entries.split_off(&through.next());
     }
@@ -94,23 +93,23 @@ impl Damaged {
 }
 
 impl ReplicaState {
-    /// The damage to report for this copy (§5.4 †). With any damage the replica does not lead, and
-    /// reports nothing durable from the damaged entry on.
+    /// The damage to report for this replica (§5.4 †). A damaged replica does not lead, and reports no entry as durable
+    /// from the damaged one on.
     pub(crate) fn damage(&self) -> Option<Damage> {
         let damage = self.damaged.said().filter(|_| !mutation::on(Mutation::VouchForDamaged))?;
-        // An incomplete copy that has lost entries as well is nothing to lead with (§5.2).
+        // An incomplete replica that has also lost entries cannot lead at all (§5.2).
         let entry = if damage.unsynced && !self.log.is_whole() { Index(0) } else { damage.entry };
         Some(Damage { entry, ..damage })
     }
 
-    /// The index up to which everything is on disk and can be read.
+    /// The index up to which all entries are durable and readable.
     pub(crate) fn sound(&self) -> Index {
         let durable = self.disk.durable();
         self.damage().map_or(durable, |damage| durable.min(damage.entry.before()))
     }
 
-    /// The place of the first damaged entry among those that were read from index `first` on. An intact entry with
-    /// another index or epoch comes from a misplaced or lost write, and counts as damaged.
+    /// The position in `entries`, which were read from index `first` on, of the first damaged entry. An intact entry
+    /// with the wrong index or epoch results from a misdirected or lost write, and counts as damaged.
     pub(crate) fn first_damaged(&self, first: Index, entries: &[Bytes]) -> Option<usize> {
         let indexes = std::iter::successors(Some(first), |index| index.0.checked_add(1).map(Index));
         entries.iter().zip(indexes).position(|(entry, index)| match record::verify(entry, index) {
@@ -120,19 +119,18 @@ impl ReplicaState {
         })
     }
 
-    /// Whether this replica could be elected although it lacks `entry`, which the leader has committed (§5.4). That
-    /// takes a disk that has lost synced writes. The leader's message counts as evidence only if both have applied the
-    /// same catalog `version`.
+    /// Whether this replica is electable although it lacks `entry`, which the leader has committed (§5.4). This happens
+    /// only if the disk has lost synced writes. The leader's message counts as evidence only if both nodes have applied
+    /// the same catalog `version`.
     pub(crate) fn misses_committed(&self, version: Version, entry: Position, commit: Index) -> bool {
         let may_lead =
             |assignment: &Assignment| assignment.version == version && assignment.may_lead(&self.me.member());
         entry.index <= commit && !self.log.holds(entry) && self.assignment.as_deref().is_some_and(may_lead)
     }
 
-    /// Notes that an entry is damaged. Returns false if this is known already, or if the entry is
-    /// not in the log.
+    /// Marks an entry as damaged. Returns false if it is already marked, or is not in the log.
     pub(crate) fn find_damage(&mut self, index: Index) -> bool {
-        // The read may have been of an earlier copy, or the entry may have been released since.
+        // The read may predate a rebuild, or the entry may have been released since.
         let here = index > self.log.base().index && index <= self.log.last().index;
         if !here || self.damaged.entries.contains_key(&index) {
             return false;
@@ -145,13 +143,13 @@ impl ReplicaState {
         true
     }
 
-    /// Forgets the damage of entries that were put back, once that write is on disk.
+    /// Clears the damage of the entries whose repair is durable.
     pub(crate) fn is_put_back(&mut self) {
         let disk = &self.disk;
         self.damaged.entries.retain(|_, write| write.is_none_or(|ordinal| !disk.has(ordinal)));
     }
 
-    /// Asks all nodes that may hold them for the first run of missing entries.
+    /// Requests the first run of missing entries from all nodes that may have them.
     pub(crate) fn ask_back(&mut self, now: Moment, out: &mut Vec<Action>) {
         let damaged = &mut self.damaged;
         let mut missing = damaged.entries.iter().filter(|(_, write)| write.is_none()).map(|(index, _)| *index);
@@ -172,7 +170,7 @@ impl ReplicaState {
         }
     }
 
-    /// Another replica asks for entries that it cannot read. They are read if this log has them.
+    /// Starts reading the entries that a peer needs for a repair, if this log has them.
     pub(crate) fn on_fetch(&mut self, from: NodeId, first: Position, last: Index, out: &mut Vec<Action>) {
         if self.log.holds(first) && first.index > self.log.base().index {
             self.damaged.wanted.insert(from, (first.index, last));
@@ -180,7 +178,7 @@ impl ReplicaState {
         }
     }
 
-    /// Sends the entries that were read for another replica, which checks them itself.
+    /// Sends the entries that were read for a peer's repair. The peer verifies them.
     pub(crate) fn give_back(&mut self, reader: NodeId, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
         let Some((_, last)) = self.damaged.wanted.get(&reader).filter(|(wanted, _)| *wanted == first) else { return };
         let most = usize::try_from(last.next().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
@@ -191,7 +189,7 @@ impl ReplicaState {
         }
     }
 
-    /// Puts damaged entries back that another replica has sent.
+    /// Replaces damaged entries with those that a peer has sent.
     pub(crate) fn put_back(&mut self, now: Moment, entries: Vec<Bytes>, out: &mut Vec<Action>) {
         let mut back = BTreeMap::new();
         for bytes in entries {
@@ -214,8 +212,8 @@ impl ReplicaState {
         self.ask_back(now, out);
     }
 
-    /// If nobody has given an entry back for long although there is a leader, the leader's log
-    /// begins later. The copy is then made anew (§5.3).
+    /// Marks the replica as lost if the repair has timed out although there is a leader. The leader has then released
+    /// the entries, so the replica must be rebuilt (§5.3).
     pub(crate) fn wait_for_entries(&mut self, now: Moment) {
         let waits = self.damaged.entries.values().any(Option::is_none) && !self.damaged.is_lost();
         let patience = self.settings.catch_up_timeout;
@@ -224,7 +222,7 @@ impl ReplicaState {
         }
     }
 
-    /// Whether the applied catalog does not show yet whether this copy is damaged or lost.
+    /// Whether the replica's damage differs from what the applied catalog shows.
     pub(crate) fn has_news_of_damage(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| {
             let lost = |damage: &Damage| damage.lost;
@@ -232,7 +230,7 @@ impl ReplicaState {
         })
     }
 
-    /// The damage of a copy that is only retained after a move does not concern the queue (§6.6).
+    /// Damage to a replica that is only retained after a move does not affect the queue, and is not reported (§6.6).
     fn damage_to_report(&self) -> Option<Damage> {
         self.damage().filter(|_| self.assignment.as_ref().is_some_and(|assignment| assignment.keeps(self.me.member())))
     }
@@ -246,9 +244,11 @@ impl ReplicaState {
         }
     }
 
-    /// Lets the leader's log replace a lost copy (§5.4 †). First the applied catalog must show that
-    /// the copy is lost and no longer counts. The leader must know this too, which the version in
-    /// its message tells. Until then this returns false, and the replica obeys no leader.
+    /// Discards the lost part of the log, so that the leader's log can replace it (§5.4 †).
+    ///
+    /// The applied catalog must first show that the replica is lost and is in none of the in-sync, eligible and
+    /// trailing sets. The leader must have applied that state too, which the `version` in its message proves. Until
+    /// then this returns false, and the replica ignores all leaders.
     pub(crate) fn make_room(&mut self, now: Moment, version: Version, out: &mut Vec<Action>) -> bool {
         let Some(from) = self.damaged.lost else { return true };
         let told = self.assignment.as_ref().is_some_and(|assignment| {
@@ -259,7 +259,7 @@ impl ReplicaState {
             return false;
         }
         let write = if from > Index(0) {
-            // Only a leader that lacked committed entries has readable ones from there on (§5.2).
+            // Readable entries follow `from` only on a former leader that lacked committed entries (§5.2).
             let aside = from <= self.log.last().index;
             if aside {
                 self.log.truncate(from, self.queue_state.next_offset());

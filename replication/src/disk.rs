@@ -1,5 +1,4 @@
-//! Tracks which writes of a replica have reached the disk. Only these allow it to report anything
-//! as durable (§1).
+//! Tracks which writes of a replica have reached the disk. A replica reports nothing else as durable (§1).
 
 use std::collections::VecDeque;
 
@@ -11,7 +10,7 @@ use crate::types::{Index, Moment};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Waiting {
     ordinal: u64,
-    /// Where the log ends after this write.
+    /// The end of the log after this write.
     end: Index,
     since: Moment,
 }
@@ -31,19 +30,19 @@ impl Disk {
         self.waiting.shrink_to_fit();
     }
 
-    /// A write was handed to the store, after which the log ends at `end`.
+    /// Records a write that was passed to the store, after which the log ends at `end`.
     pub(crate) fn issue(&mut self, now: Moment, end: Index) {
         self.issued += 1;
         self.waiting.push_back(Waiting { ordinal: self.issued, end, since: now });
     }
 
-    /// Nothing is reported as durable before the write just issued is durable itself. This is for
-    /// epochs and truncations (§1).
+    /// Suspends durability reports until the last issued write is durable. Epoch changes and truncations need this
+    /// barrier (§1).
     pub(crate) fn bar(&mut self) {
         self.barrier = self.issued;
     }
 
-    /// The log was truncated, so earlier writes prove nothing beyond this index.
+    /// Records a truncation: earlier writes no longer make any entry after `end` durable.
     pub(crate) fn clip(&mut self, end: Index) {
         self.durable = self.durable.min(end);
         for waiting in &mut self.waiting {
@@ -51,7 +50,7 @@ impl Disk {
         }
     }
 
-    /// All writes up to this one are on disk.
+    /// Records that all writes up to this ordinal are durable.
     pub(crate) fn persisted(&mut self, ordinal: u64) {
         self.persisted = self.persisted.max(ordinal.min(self.issued));
         while self.waiting.front().is_some_and(|waiting| waiting.ordinal <= self.persisted) {
@@ -61,7 +60,7 @@ impl Disk {
         }
     }
 
-    /// Counts entries as durable that were never synced. Only a mutation does this.
+    /// Counts unsynced entries as durable. Only a mutation calls this.
     pub(crate) fn trust(&mut self, end: Index) {
         self.durable = end;
     }
@@ -71,7 +70,7 @@ impl Disk {
         self.durable
     }
 
-    /// Whether the epoch and truncations are on disk too, so that `durable` may be reported.
+    /// Whether the last barrier is durable, so that `durable` may be reported.
     pub(crate) fn may_report(&self) -> bool {
         self.persisted >= self.barrier
     }
@@ -86,7 +85,7 @@ impl Disk {
         self.persisted >= ordinal
     }
 
-    /// For how long (µs) the oldest unconfirmed write has been waiting.
+    /// The age of the oldest unconfirmed write, in microseconds.
     pub(crate) fn oldest_wait(&self, now: Moment) -> u64 {
         self.waiting.front().map_or(0, |waiting| now.micros_since(waiting.since))
     }

@@ -1,4 +1,4 @@
-//! The next entry, for which a leader gathers proposals, and how long it does so.
+//! Batches a leader's proposals into its next entry, and decides how long that entry may wait for more.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,14 +29,14 @@ pub(crate) struct EntryBuilder {
     pub(crate) offsets: u64,
     /// The approximate size of the entry.
     pub(crate) bytes: usize,
-    /// Set if the messages are copied from another stream: the time that they have there.
+    /// The original time of the messages, if they are copied from another stream.
     pub(crate) copied_time: Option<u64>,
-    /// Since when the entry has been waiting.
+    /// When the entry started waiting.
     waits: Option<Moment>,
-    /// When a turn must seal the entry, if nothing else causes one before.
+    /// The deadline for sealing the entry, which requires a turn even if nothing else happens.
     pub(crate) due: Option<Moment>,
-    /// Whether it has a message of a publisher with no other unanswered publish. That publisher may
-    /// send nothing more until this entry is committed.
+    /// Whether the entry has a message from a publisher with no other publish in flight. That publisher may be blocked
+    /// until the entry is committed.
     awaited: bool,
 }
 
@@ -45,10 +45,11 @@ impl EntryBuilder {
         self.records.is_empty()
     }
 
-    /// Whether the entry should wait for more proposals (§4.1). A small entry waits while an
-    /// earlier one is about to be committed (`follows`). It also makes a short pause if all its
-    /// publishers have several publishes in flight, so publishers that await every confirm are
-    /// never delayed. An entry with only acknowledgements waits in any case.
+    /// Whether the entry should wait for more proposals (§4.1).
+    ///
+    /// A small entry waits while an earlier entry is about to be committed (`follows`). Otherwise it pauses briefly,
+    /// but only if all of its publishers have several publishes in flight, so publishers that await each confirm are
+    /// never delayed. An entry that has only acknowledgements always waits.
     pub(crate) fn gathers(&mut self, now: Moment, follows: bool, pace: &Pace, settings: &Settings) -> bool {
         let latest = self.waits.get_or_insert(now).plus_micros(settings.gather_delay);
         let small = self.bytes < settings.gather_bytes && !self.is_timed();
@@ -58,12 +59,12 @@ impl EntryBuilder {
         self.due.is_some() || follows && now < latest
     }
 
-    /// Whether somebody may do nothing else until this entry is committed.
+    /// Whether a client may be blocked until this entry is committed.
     fn is_awaited(&self) -> bool {
         let patient = |record: &Record| match record {
             Record::Publish { .. } | Record::Refuse { .. } | Record::Duplicate { .. } | Record::Arrived { .. } => true,
             Record::Settle { reason, .. } => *reason == SettleReason::Acked,
-            // A transaction without messages has just begun, and its producer waits for that.
+            // A transaction without messages has just begun, and its producer waits for the commit.
             Record::Note(Note::Producer { state, .. }) => {
                 state.as_ref().and_then(|it| it.open).is_none_or(|it| it.first.is_some())
             }
@@ -72,20 +73,20 @@ impl EntryBuilder {
         self.awaited || !self.records.iter().all(patient)
     }
 
-    /// Notes a new publish. `floor` is the session's first unanswered publish, and `prev` the one
-    /// before this.
+    /// Records whether the sender of a new publish may be waiting for its confirm. `floor` is the session's first
+    /// unanswered publish, and `prev` precedes the new one.
     pub(crate) fn await_publisher(&mut self, floor: u64, prev: u64) {
         self.awaited |= prev < floor;
     }
 
-    /// Whether something in it was decided by the time of this turn, so that the entry must have
-    /// that time too. This is so for deduplication keys.
+    /// Whether the entry must carry the time of this turn, because its deduplication keys were checked against that
+    /// time.
     fn is_timed(&self) -> bool {
         self.records.iter().any(|record| matches!(record, Record::Keys { .. }))
     }
 
-    /// Whether it has only acknowledgements. Nobody waits for these: they have already made room
-    /// for further deliveries, and the entry nodes repeat them until they are committed (§6.8).
+    /// Whether the entry has only acknowledgements. No client waits for their commit: they have already freed prefetch
+    /// capacity, and the entry nodes resend them until they are committed (§6.8).
     pub(crate) fn only_acknowledges(&self) -> bool {
         let mut records = self.records.iter();
         records.all(|record| matches!(record, Record::Settle { reason: SettleReason::Acked, .. }))
@@ -197,8 +198,7 @@ impl EntryBuilder {
         self.settling(why, |ranges| ranges.extend(offsets.iter().map(|range| (range.start, range.end - 1))));
     }
 
-    /// Adds ranges to the last record if it is a settle for the same reason, or else to a new
-    /// record.
+    /// Adds ranges to the last record if it is a settle with the same reason, and to a new record otherwise.
     fn settling(&mut self, why: SettleReason, add: impl FnOnce(&mut Vec<(u64, u64)>)) {
         let same = matches!(self.records.last(), Some(Record::Settle { reason, .. }) if *reason == why);
         if !same {
@@ -228,7 +228,7 @@ impl EntryBuilder {
 
     pub(crate) fn note(&mut self, note: Note) {
         self.bytes += note.weight();
-        // Only the last of an entry's positions with one name has an effect.
+        // Within an entry, only the last position with a given name takes effect.
         if let Note::Position { name, .. } = &note {
             let nth = *self.positions.entry(name.clone()).or_insert(self.records.len());
             if let Some(Record::Note(earlier)) = self.records.get_mut(nth) {
@@ -239,7 +239,7 @@ impl EntryBuilder {
         self.records.push(Record::Note(note));
     }
 
-    /// The position that this entry stores or removes under a name, if it does.
+    /// The record in this entry that stores or removes the named position, if any.
     pub(crate) fn position(&self, name: &[u8]) -> Option<&Record> {
         self.records.get(*self.positions.get(name)?)
     }
@@ -290,13 +290,13 @@ impl Pace {
         }
     }
 
-    /// When the next entry is sealed if it can wait. Without pauses, entries would use up all the
-    /// CPU or disk time of a small machine. Each of them might then be delayed by the host.
+    /// The time at which an entry that can wait is sealed. Without this pause, a small machine would spend all of its
+    /// CPU or disk time on entries, and the host might then throttle each of them.
     fn next(&self) -> Moment {
         self.sealed.plus_micros((2 * self.took).min(PAUSE))
     }
 
-    /// Whether an entry in flight should be committed within this time (in microseconds).
+    /// Whether an entry in flight is expected to commit within this many microseconds.
     pub(crate) fn is_within(self, micros: u64) -> bool {
         self.took < micros
     }

@@ -6,7 +6,7 @@ use crate::ranges::RangeSet;
 use crate::replica::Replica;
 use crate::types::{Index, Offset};
 
-/// An invariant of a replica that does not hold.
+/// A violated invariant of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invariant violated: {rule}; base {base}, applied {applied}, last {last}")]
 pub struct Violation {
@@ -17,11 +17,10 @@ pub struct Violation {
 }
 
 impl Replica {
-    /// Checks the invariants of the replica. The simulators do so after every step, and so does a
-    /// build with debug assertions.
+    /// Checks the replica's invariants. The simulators, and builds with debug assertions, call this after every step.
     ///
     /// # Errors
-    /// The first invariant that does not hold.
+    /// Returns the first violated invariant.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let state = &self.state;
         let (log, queue) = (&state.log, &state.queue_state);

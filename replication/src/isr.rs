@@ -1,4 +1,4 @@
-//! The in-sync set: which replicas are in it, and when the leader proposes a change (§4.3, §4.4).
+//! Membership of the in-sync set, and the leader's proposals to change it (§4.3, §4.4).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::settings::Settings;
 use crate::step::Action;
 use crate::types::{Assignment, Index, Member, Moment, Process};
 
-/// A change of the sets that the leader has proposed to the catalog and that has not ended yet.
+/// A membership change that the leader has proposed to the catalog, and whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Proposed {
     from: Arc<Assignment>,
@@ -38,16 +38,16 @@ impl Proposed {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct InSync {
     proposal: Option<Proposed>,
-    /// A mirror that is nearly caught up, and until when commits wait for it before it is proposed.
-    /// Otherwise it could chase the commit index forever under steady load.
+    /// A mirror that has nearly caught up, and until when commits wait for it so that it can be proposed. Under steady
+    /// load it would otherwise never reach the commit index.
     joining: Option<(Member, Moment)>,
-    /// Commits do not wait for another such mirror before this moment.
+    /// Commits do not wait for another joining mirror before this time.
     rest_until: Moment,
     /// The in-sync set in the last applied assignment.
     members: BTreeSet<Member>,
-    /// Processes that were removed from the set by someone other than this leader, and until when
-    /// it does not propose them again. They may be shutting down, and commits would wait for them
-    /// until the catalog refused the proposal (§4.3).
+    /// Processes that were removed from the set without a proposal by this leader, and until when the leader does not
+    /// propose them again. They may be shutting down, and commits would wait for them until the catalog rejected the
+    /// proposal (§4.3).
     dismissed: BTreeMap<Process, Moment>,
 }
 
@@ -71,8 +71,8 @@ impl InSync {
         kept.chain(proposed.into_iter().flatten()).copied()
     }
 
-    /// Follows a newly applied assignment. A proposal ends only when the assignment has a higher
-    /// (epoch, version) than the one that it was based on (§4.3 †).
+    /// Adopts a newly applied assignment. A proposal is resolved only by an assignment with a higher (epoch, version)
+    /// than the one that it was based on (§4.3 †).
     pub(crate) fn on_assigned(
         &mut self,
         assignment: &Assignment,
@@ -99,7 +99,7 @@ impl InSync {
         self.proposal.is_none() && self.joining.is_none()
     }
 
-    /// Whether nothing here depends on time, so that no ticks are needed.
+    /// Whether no timer is pending, so that no ticks are needed.
     pub(crate) fn is_quiet(&self) -> bool {
         self.is_idle() && self.dismissed.is_empty()
     }
@@ -133,7 +133,7 @@ impl InSync {
         }
     }
 
-    /// Repeats the proposal in flight. Neither silence nor an error ends it (§4.3).
+    /// Resends the proposal in flight. Neither a timeout nor an error resolves it (§4.3).
     pub(crate) fn on_tick(&mut self, settings: &Settings, now: Moment, out: &mut Vec<Action>) {
         let asked = |proposal: &Proposed| now.micros_since(proposal.sent) >= settings.proposal_retry;
         if mutation::on(Mutation::ForgetProposal) && self.proposal.as_ref().is_some_and(asked) {
@@ -152,14 +152,14 @@ impl InSync {
         }
     }
 
-    /// Makes commits wait for a short time for a mirror that is nearly caught up.
+    /// Makes commits wait briefly for a mirror that has nearly caught up.
     pub(crate) fn join(&mut self, member: Member, settings: &Settings, now: Moment) {
         if self.joining.is_none() && now >= self.rest_until {
             self.joining = Some((member, now.plus_micros(settings.mirror_timeout / 4)));
         }
     }
 
-    /// Commits no longer wait for this mirror: its link is broken.
+    /// Stops waiting for a joining mirror whose link has failed.
     pub(crate) fn leave(&mut self, member: Option<Member>) {
         if member.is_some() && self.joining() == member {
             self.joining = None;
@@ -167,15 +167,15 @@ impl InSync {
     }
 }
 
-/// A coarse record of when entries were appended. It tells how long a mirror has been behind.
+/// Sampled append times of entries, from which a mirror's lag is estimated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Stamps {
-    /// Some entries, each with the moment when it was appended.
+    /// The sampled entries and their append times.
     stamps: VecDeque<(Index, Moment)>,
 }
 
 impl Stamps {
-    /// Two stamps are at least this fraction (1/32) of the timeout apart.
+    /// Samples are at least this fraction (1/32) of the timeout apart.
     const PARTS: u64 = 32;
 
     pub(crate) fn push(&mut self, index: Index, now: Moment, timeout: u64) {
@@ -183,13 +183,13 @@ impl Stamps {
         if due {
             self.stamps.push_back((index, now));
         }
-        // One stamp older than twice the timeout is enough.
+        // One sample older than twice the timeout is enough.
         while self.stamps.get(1).is_some_and(|(_, moment)| now.micros_since(*moment) > timeout * 2) {
             self.stamps.pop_front();
         }
     }
 
-    /// For how long (µs) the entry after `durable` has been waiting.
+    /// The age of the entry after `durable`, in microseconds.
     pub(crate) fn behind(&self, durable: Index, now: Moment) -> u64 {
         let after = self.stamps.partition_point(|(index, _)| *index <= durable.next());
         self.stamps.get(after.saturating_sub(1)).map_or(0, |(_, moment)| now.micros_since(*moment))

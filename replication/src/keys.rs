@@ -1,6 +1,5 @@
-//! The deduplication keys of messages that a queue has taken. For a certain time, a key keeps out
-//! other messages with the same key. Keys are derived from records, so a new leader knows them.
-//! They outlive the messages that brought them.
+//! The deduplication keys of accepted messages. Until a key expires, other messages with that key are duplicates. Keys
+//! are derived from log records, so they survive a failover, and they outlive their messages.
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -11,10 +10,10 @@ use crate::codec::{Malformed, Reader, Writer};
 /// A hash of the value that identifies a message.
 pub type Key = u128;
 
-/// A key in two halves, whose alignment wastes no space.
+/// A key split into two halves, which avoids alignment padding.
 pub type PackedKey = (u64, u64);
 
-/// The most expired keys that one record removes, besides as many as it adds.
+/// The maximum number of expired keys that one record removes, in addition to the number that it adds.
 const TRIMMED: usize = 16_384;
 
 /// Splits a key.
@@ -27,7 +26,7 @@ const fn unpack((high, low): PackedKey) -> Key {
     (high as u128) << 64 | low as u128
 }
 
-/// Keys, and until when each of them holds. Each takes about 55 bytes.
+/// Keys with their expiry times. Each takes about 55 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keys {
     until: PackedSet<(PackedKey, u64)>,
@@ -39,7 +38,7 @@ impl Keys {
         self.until.first_from((pack(key), 0)).filter(|(found, _)| *found == pack(key)).map(|(_, until)| until)
     }
 
-    /// Whether this key keeps out other messages at this time.
+    /// Whether the key is known and has not expired at this time.
     #[must_use]
     pub fn holds(&self, key: Key, time: u64) -> bool {
         time < self.until(key)
@@ -50,7 +49,7 @@ impl Keys {
         self.get(key).is_some()
     }
 
-    /// Until when this key holds, in milliseconds since 1970; 0 if it is unknown.
+    /// The key's expiry time, in milliseconds since 1970; 0 if the key is unknown.
     #[must_use]
     pub fn until(&self, key: Key) -> u64 {
         self.get(key).unwrap_or(0)
@@ -67,13 +66,13 @@ impl Keys {
         self.until.iter().map(|(key, until)| (unpack(key), until))
     }
 
-    /// How many are remembered.
+    /// The number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.until.len()
     }
 
-    /// Whether none is.
+    /// Whether there are no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.until.is_empty()
@@ -87,15 +86,15 @@ impl Keys {
         self.ends.insert((until, pack(key)));
     }
 
-    /// Forgets a key that holds until this time, unless it was taken again since.
+    /// Removes a key, unless its expiry time has changed from `until`.
     pub(crate) fn remove(&mut self, key: Key, until: u64) {
         if self.ends.remove((until, pack(key))) {
             self.until.remove((pack(key), until));
         }
     }
 
-    /// Applies a record at this time: adds its keys, and forgets expired ones. If more than `most` are left, those
-    /// that expire first go too.
+    /// Applies a record at this time: adds its keys and removes expired ones. If more than `max` remain, those that
+    /// expire first are evicted.
     pub(crate) fn apply(&mut self, keys: &[(Key, u64)], time: u64, most: usize) {
         keys.iter().for_each(|(key, until)| self.insert(*key, *until));
         let keep = self.len().saturating_sub(keys.len() + TRIMMED);

@@ -1,5 +1,5 @@
-//! The leader's side (§4). It appends entries, sends them to the mirrors, commits what every
-//! replica that counts has on disk, and maintains the in-sync set.
+//! The leader role (§4). A leader appends entries, replicates them to the mirrors, commits them once all required
+//! replicas have them on disk, and maintains the in-sync set.
 
 mod copying;
 mod counting;
@@ -51,7 +51,7 @@ pub(crate) struct Leader {
     counters: Counters,
     /// The last counters in the log.
     noted: Counters,
-    /// Boxed, since the smallest map has room for eleven.
+    /// Boxed, because a B-tree node always allocates room for eleven values.
     mirrors: BTreeMap<NodeId, Box<Progress>>,
     in_sync: InSync,
     stamps: Stamps,
@@ -62,21 +62,22 @@ pub(crate) struct Leader {
     next_reservation: u64,
 }
 
-/// How many low bits of a reservation's number count within the epoch. The epoch is above them.
+/// The number of low bits in a reservation number that count within an epoch. The epoch occupies the bits above.
 const RESERVATIONS: u32 = 40;
-/// For [`Proposal::NumberByTime`]: the numbers that one millisecond provides, and the milliseconds that an epoch counts as.
+/// For [`Proposal::NumberByTime`]: how many reservation numbers and offsets correspond to one millisecond, and how many
+/// milliseconds to one epoch.
 const RESERVATIONS_PER_MILLI: u64 = 1 << 21;
 const OFFSETS_PER_MILLI: u64 = 1 << 11;
 const EPOCH_MILLIS: u64 = 100;
 
-/// An entry is written when it has this many offsets. Batches can reach that with few bytes.
+/// An entry is sealed when it has this many offsets. Batches can reach the limit with few bytes.
 const MAX_OFFSETS: u64 = 1 << 20;
 
-/// The leader cannot continue (§4.6).
+/// The leader's disk has stalled, so it must resign (§4.6).
 pub(crate) struct Unfit;
 
 impl Leader {
-    /// Takes over. The rest of the log is committed under the new epoch (§6.4).
+    /// Takes over the queue. The uncommitted tail of the log is committed in the new epoch (§6.4).
     pub(crate) fn begin(state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) -> Self {
         let mut appended = state.queue_state.sessions().clone();
         let mut keys = Keys::default();
@@ -124,7 +125,7 @@ impl Leader {
         out.push(Action::Leading);
         leader.follow(state, now);
         leader.adopt(state, now, out);
-        // An earlier unclean leader may have ended before it marked this in its log.
+        // An earlier unclean leader may have crashed before it marked its start in the log.
         let said = state.log.last_unclean().epoch;
         let unclean = state.assignment.as_ref().is_some_and(|assignment| assignment.unclean > said);
         if unclean && !mutation::on(Mutation::JoinBeforeMark) {
@@ -140,7 +141,7 @@ impl Leader {
         leader
     }
 
-    /// The applied catalog has a newer assignment in this epoch.
+    /// Handles a newer assignment within this epoch.
     pub(crate) fn on_assigned(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         self.follow(state, now);
         self.adopt(state, now, out);
@@ -148,7 +149,7 @@ impl Leader {
         self.review(state, now, out);
     }
 
-    /// Takes the in-sync set from the applied catalog, whoever proposed it.
+    /// Adopts the in-sync set of the applied catalog, regardless of who proposed it.
     fn follow(&mut self, state: &ReplicaState, now: Moment) {
         if let Some(assignment) = state.assignment.as_deref() {
             let mirrors = &self.mirrors;
@@ -160,7 +161,8 @@ impl Leader {
         }
     }
 
-    /// Feeds every other replica, and every other member of the in-sync and trailing sets.
+    /// Updates the set of mirrors, and replicates to each. Every other replica is a mirror, and so is every other
+    /// member of the in-sync and trailing sets.
     fn adopt(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.as_deref() else { return };
         let wanted = |node: &NodeId| {
@@ -168,7 +170,7 @@ impl Leader {
             *node != state.me.node
                 && (assignment.replicas.contains(node) || counts(&assignment.isr) || counts(&assignment.trailing))
         };
-        // §5.4 †: reports about a lost copy say nothing about the next one.
+        // §5.4 †: reports from a lost replica do not apply to its replacement.
         let lost = |node: &NodeId| assignment.damaged.iter().any(|(process, d)| d.lost && process.node == *node);
         self.mirrors.retain(|node, _| wanted(node) && !lost(node));
         let members = assignment.isr.iter().chain(&assignment.trailing).map(|member| member.node);
@@ -177,7 +179,7 @@ impl Leader {
             let last = state.log.last().index;
             self.mirrors.entry(node).or_insert_with(|| Box::new(Progress::new(node, assignment.version, last, now)));
         }
-        // A mirror may have been waiting for its removal from the in-sync set to get a new copy.
+        // A mirror's rebuild may have been waiting for its removal from the in-sync set.
         for mirror in self.mirrors.values_mut() {
             if mirror.member().is_some_and(|member| assignment.counts(&member)) {
                 mirror.counts();
@@ -212,7 +214,7 @@ impl Leader {
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
             Proposal::Note(note) => self.note(note),
             Proposal::Keys { keys, most } => self.builder.keys(keys, most),
-            // A watermark never falls, so this record changes nothing.
+            // The watermark never decreases, so this record has no effect.
             Proposal::Flush => self.builder.flush(),
             Proposal::Watermark(offset) => self.builder.watermark(offset),
             Proposal::EndSession(session) => {
@@ -229,7 +231,7 @@ impl Leader {
             }
             Proposal::SkipTo(offset) => self.skip_to(offset, state, now, out),
             Proposal::NumberByTime { offsets } => {
-                // The log's time never goes back, and the epoch separates leaders that begin in the same millisecond.
+                // The log's time is monotonic, and the epoch separates leaders that start in the same millisecond.
                 let time = state.wall.max(state.log.time()).saturating_add(state.known.0.saturating_mul(EPOCH_MILLIS));
                 self.next_reservation = self.next_reservation.max(time.saturating_mul(RESERVATIONS_PER_MILLI));
                 if offsets {
@@ -246,8 +248,7 @@ impl Leader {
         }
     }
 
-    /// Ends a turn. Everything proposed becomes one entry, or waits for more to share an entry
-    /// with.
+    /// Ends a turn. The proposals become one entry, unless the entry should wait for more.
     pub(crate) fn seal(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let under_way = state.queue_state.applied().index < state.log.last().index;
         let follows = under_way && self.pace.is_within(state.settings.gather_delay);
@@ -256,7 +257,7 @@ impl Leader {
         }
     }
 
-    /// Writes one entry to the own store and sends it to all mirrors at the same time (§4.1).
+    /// Writes the next entry to the local store and sends it to all mirrors in parallel (§4.1).
     fn append(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let EntryBuilder { mut records, blocks, messages, offsets, copied_time, .. } =
             std::mem::take(&mut self.builder);
@@ -283,8 +284,7 @@ impl Leader {
         }
         state.store_epoch(now, out);
         state.append(now, vec![(entry, bytes)], out);
-        // Only gathering uses the pace. Without it, the model checker has fewer states to
-        // distinguish.
+        // Only batching uses the pace. Skipping it gives the model checker fewer states to distinguish.
         if state.settings.gather_bytes > 0 {
             self.pace.sealed(position.index, now);
         }
@@ -295,7 +295,7 @@ impl Leader {
         state.trim();
     }
 
-    /// One of the leader's own writes is on disk.
+    /// Handles the completion of a local write.
     pub(crate) fn on_persisted(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         self.commit(state, now, out);
         state.trim();
@@ -332,8 +332,8 @@ impl Leader {
         }
     }
 
-    /// §5.7 †: so far mirrors have reported what they had received; from now on only what is on
-    /// disk counts. All of them report again, and their delay is counted from now.
+    /// Discards the mirrors' reports when the plan changes to fsync, because they covered data that was only received
+    /// (§5.7 †). All mirrors report again, and their lag is measured from now.
     pub(crate) fn forget_received(&mut self, now: Moment) {
         if !mutation::on(Mutation::CountReceived) {
             self.mirrors.values_mut().for_each(|mirror| mirror.forget_report());
@@ -453,8 +453,7 @@ impl Leader {
             state.apply(commit, Some(out));
             state.is_proven |= state.queue_state.applied().epoch == state.known;
             self.pace.committed(commit, now);
-            // Under manual synchronization, mirrors may have waited for these messages to be
-            // consumed (§5.3).
+            // With manual synchronization, mirrors may have been waiting for these messages to be consumed (§5.3).
             for mirror in self.mirrors.values_mut().filter(|mirror| mirror.is_anew()) {
                 mirror.feed(state, now, out);
             }
@@ -469,8 +468,8 @@ impl Leader {
         state.checkpoint(now, hold.unwrap_or(Index(u64::MAX)), out);
     }
 
-    /// Up to which index entries may commit despite this trailing member (§4.2). Without `max-lag`
-    /// commits may not run ahead of it: it is joining the in-sync set.
+    /// The highest index that this trailing member allows to commit (§4.2). Without `max-lag` the member is joining the
+    /// in-sync set, so commits must not run ahead of it.
     fn reach_of(&self, member: Member, max_lag: Option<&Lag>) -> Index {
         let durable = self.durable_of(member);
         match max_lag {
@@ -523,17 +522,17 @@ impl Leader {
         statuses.collect()
     }
 
-    /// Whether something is proposed that is in no entry yet.
+    /// Whether any proposal is waiting for the next entry.
     pub(crate) fn is_gathering(&self) -> bool {
         !self.builder.is_empty()
     }
 
-    /// When the next entry must be written at the latest.
+    /// The deadline for sealing the next entry.
     pub(crate) fn due(&self) -> Option<Moment> {
         self.builder.due
     }
 
-    /// The entry that holds, or will hold, what somebody waits for.
+    /// The last entry, written or not, whose commit a client may be waiting for.
     pub(crate) fn last_awaited(&self, state: &ReplicaState) -> Index {
         let last = state.log.last().index;
         if self.builder.only_acknowledges() { last } else { last.next() }

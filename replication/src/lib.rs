@@ -1,9 +1,9 @@
-//! The replication core: the protocol that keeps the replicas of a queue consistent. It consists of
-//! pure state machines, without clock, disk, network, randomness or unordered iteration.
-//! docs/REPLICATION.md describes the protocol; the code cites its sections.
+//! The replication core: the protocol that keeps the replicas of a queue consistent. It consists of deterministic state
+//! machines that use no clock, disk, network, randomness or unordered iteration. docs/REPLICATION.md describes the
+//! protocol, and § references in the code are to its sections.
 //!
-//! [`replica::Replica`] is one replica of one queue. It takes [`step::Event`]s and returns
-//! [`step::Action`]s; [`step`] lists the duties of its driver.
+//! [`replica::Replica`] is one replica of one queue. It takes [`step::Event`]s and returns [`step::Action`]s; [`step`]
+//! lists the obligations of its driver.
 
 mod checkpoint;
 mod codec;

@@ -22,14 +22,14 @@ pub(crate) struct Pending {
     end: u64,
 }
 
-/// What is kept in memory of an unapplied entry besides its records.
+/// The in-memory data of an unapplied entry, besides its records.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// The whole entry, as encoded.
+    /// The encoded entry.
     Whole(Bytes),
     /// Only the weights of its messages; the entry can be read from the store.
     Stored(Vec<u32>),
-    /// Nothing, and no records either: the entry cannot be read back (§5.4).
+    /// The entry is unreadable, so its records are missing too (§5.4).
     Missing,
 }
 
@@ -43,7 +43,7 @@ impl Pending {
 
     pub(crate) fn weights(&self) -> Vec<u32> {
         match &self.body {
-            // The checksum was verified on arrival, so the lengths are right.
+            // The checksum was verified on arrival, so the lengths are valid.
             Body::Whole(bytes) => record::weights(bytes).unwrap_or_default(),
             Body::Stored(weights) => weights.clone(),
             Body::Missing => Vec::new(),
@@ -51,16 +51,15 @@ impl Pending {
     }
 }
 
-/// How many offsets an unclean leader skips for each epoch since the last unclean start in its log.
-/// That is more than any other log can have given out in these epochs beyond the end of this one
-/// (§6.3).
+/// The number of offsets that an unclean leader skips for each epoch since the last unclean start in its log. No other
+/// log can have assigned that many offsets beyond the end of this one in those epochs (§6.3).
 const GAP: u64 = 1 << 32;
 
-/// When a copy that started from a leader's checkpoint becomes complete (§5.3). Its session table
-/// is from a later point of that leader's log. All 0 if the copy was built from its own log alone.
+/// The point at which a replica that was rebuilt from a leader's checkpoint becomes complete (§5.3). Before that, its
+/// session table is ahead of its log. All fields are 0 if the state was derived from the replica's own log alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Whole {
-    /// The copy is complete once it has this entry.
+    /// The replica is complete once it has this entry.
     pub(crate) at: Position,
     /// The epoch of the leader that sent the checkpoint.
     pub(crate) from: Epoch,
@@ -76,7 +75,7 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// Approximately how many of its bytes belong to messages in this set.
+    /// Estimates how many of the section's bytes belong to the messages in `live`.
     pub(crate) fn share(&self, live: &RangeSet) -> u64 {
         let within = |range: Range<u64>| range.end.min(self.offsets.end).saturating_sub(range.start);
         let here = live.iter_from(self.offsets.start).take_while(|range| range.start < self.offsets.end);
@@ -107,7 +106,7 @@ pub(crate) struct Log {
     unclean: Vec<Position>,
     whole: Whole,
     marks: Marks,
-    /// Unapplied entries, dense up to `last`.
+    /// The unapplied entries, without gaps up to `last`.
     pending: VecDeque<Pending>,
     /// The bytes that `pending` holds in memory, and how many entries at its front hold none.
     held: usize,
@@ -192,23 +191,22 @@ impl Log {
         self.holds(self.whole.at)
     }
 
-    /// The next offset if this epoch starts uncleanly (§6.3 †). It skips all offsets that other
-    /// logs may have given to messages that are missing here.
+    /// The next offset if this epoch starts uncleanly (§6.3 †). It skips all offsets that other logs may have assigned
+    /// to messages that are missing here.
     ///
-    /// The number of offsets skipped in a log depends only on the epoch of its last unclean start.
-    /// Two logs share such a start only if they also share everything before it. So no two logs
-    /// give out the same offsets after it.
+    /// The total number of offsets skipped in a log depends only on the epoch of its last unclean start. Two logs share
+    /// such a start only if they also share everything before it, so no two logs assign the same offsets after it.
     pub(crate) fn behind_gap(&self, epoch: Epoch) -> Offset {
         let missing = epoch.0.saturating_sub(self.last_unclean().epoch.0).max(1);
         Offset(self.next_offset.0.saturating_add(missing.saturating_mul(GAP)))
     }
 
-    /// Skips the offsets that `behind_gap` leaves out.
+    /// Advances the next offset to `offset_after_gap`.
     pub(crate) fn leave_gap(&mut self, epoch: Epoch) {
         self.next_offset = self.behind_gap(epoch);
     }
 
-    /// The next message gets at least this offset.
+    /// Ensures that the next message gets at least this offset.
     pub(crate) fn skip_to(&mut self, offset: Offset) {
         self.next_offset = self.next_offset.max(offset);
     }
@@ -244,9 +242,8 @@ impl Log {
             if ours.epoch == theirs.epoch {
                 return index;
             }
-            // An entry belongs to one epoch, so the logs share no entry from the later of the two
-            // segments' starts on. The index decreases in every round, so the loop ends even if a
-            // peer's history is nonsense.
+            // An entry belongs to one epoch, so the logs differ from the later of the two segment starts on. The index
+            // decreases in every iteration, so the loop terminates even if a peer's history is invalid.
             index = Index(ours.index.max(theirs.index).min(index).0.saturating_sub(1));
         }
         Index(0)
@@ -263,7 +260,7 @@ impl Log {
         self.last = entry.position;
         self.time = self.time.max(entry.time);
         if entry.messages > 0 {
-            // The entry's own time, since the log's may come from an entry that was truncated.
+            // Use the entry's own time, because the log's may come from a truncated entry.
             let (offset, index) = (entry.first_offset, entry.position.index);
             self.marks.push(Mark { offset, index, bytes: self.bytes, time: entry.time });
         }
@@ -286,8 +283,7 @@ impl Log {
         }
     }
 
-    /// Fills in a missing entry that is in the store again. The sparse map works without a mark for
-    /// it.
+    /// Replaces a placeholder with the repaired entry. The sparse map needs no mark for it.
     pub(crate) fn put_back(&mut self, entry: Entry, bytes: &Bytes) {
         let at = entry.position.index;
         // An applied entry has no placeholder: the checkpoint contains its records.
@@ -360,8 +356,8 @@ impl Log {
         Some(pending)
     }
 
-    /// Frees the bytes of the oldest unapplied entries while more than `bound` bytes are held. Only
-    /// durable entries are freed, since they can be read back.
+    /// Evicts the oldest unapplied entries from memory while they hold more than `bound` bytes. Only durable entries
+    /// are evicted, because they can be read back.
     pub(crate) fn trim(&mut self, bound: usize, durable: Index) {
         while self.held > bound {
             let Some(pending) = self.pending.get_mut(self.dropped) else { return };
@@ -410,10 +406,10 @@ impl Log {
         })
     }
 
-    /// Subtracts the bytes saved in applied entries, given in ascending order.
+    /// Subtracts the bytes that compaction saved in applied entries, which are given in ascending order.
     ///
-    /// No part of the log shrinks by more than the size that was counted for it. An entry that
-    /// another replica sent back (§5.4) may be larger than the one counted here.
+    /// No section shrinks by more than its recorded size, because a repaired entry (§5.4) may be larger than the one
+    /// that was counted.
     pub(crate) fn shrink(&mut self, saved: &[(Index, u64)]) {
         let mut before = saved.iter().peekable();
         let (mut less, mut counted) = (0, 0);
@@ -470,8 +466,8 @@ impl Log {
     }
 }
 
-/// The bytes of an entry that count as the size of the log. Those that readers cause by storing or asking for positions
-/// do not, or a reader could make a stream's size limit remove messages.
+/// The bytes of an entry that count towards the size of the log. Bytes caused by readers that store or query positions
+/// are excluded; otherwise a reader could push a stream over its size limit and so remove messages.
 fn counted_size(entry: &Entry, size: usize) -> u64 {
     let (mut positions, mut has_others) = (0, entry.messages > 0 || entry.records.is_empty());
     for record in &entry.records {

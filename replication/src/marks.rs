@@ -12,7 +12,7 @@ use crate::types::{Index, Offset};
 /// The maximum number of marks. When there are more, every other one is dropped.
 pub(crate) const MARKS: usize = 2048;
 
-/// What the map records of an entry that has messages.
+/// A sampled entry. Only entries with messages are sampled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// The offset of the entry's first message.
@@ -44,7 +44,7 @@ impl Marks {
             if mark.index.0 < last.index.0 + self.stride {
                 return;
             }
-            // Entries never go back in time, but those of a faulty peer might.
+            // Entry times never decrease, unless a peer is faulty.
             mark.time = mark.time.max(last.time);
         }
         self.marks.push_back(mark);
@@ -76,8 +76,7 @@ impl Marks {
         self.marks.get(after.checked_sub(1)?).copied()
     }
 
-    /// Forgets the marks of released entries. An emptied queue starts over
-    /// with the finest stride.
+    /// Drops the marks of released entries. The stride is reset when no mark is left.
     pub(crate) fn release(&mut self, through: Index) {
         while self.marks.front().is_some_and(|mark| mark.index <= through) {
             self.marks.pop_front();

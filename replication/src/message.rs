@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Epoch, Index, Position, Version};
 
-/// A message between replicas. `epoch` is the highest epoch that the sender knows. A receiver that
-/// knows a higher one answers [`MirrorMessage::Fenced`] (§5.1).
+/// A message between replicas. `epoch` is the highest epoch that the sender knows. A receiver that knows a higher one
+/// replies with [`MirrorMessage::Fenced`] (§5.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MirrorMessage {
-    /// From leader to mirror: the entries that follow `prev`. Without entries, it makes the first
-    /// contact, asks for an answer, or brings a newer commit index.
+    /// From leader to mirror: the entries that follow `prev`. An empty append makes the first contact, requests a
+    /// reply, or carries a newer commit index.
     Append {
         /// The leader's epoch.
         epoch: Epoch,
@@ -29,8 +29,8 @@ pub enum MirrorMessage {
         /// Encoded entries, without gaps from `prev.index + 1` on. They are stored byte for byte.
         entries: Vec<Bytes>,
     },
-    /// From leader to mirror: a checkpoint that replaces the mirror's copy (§5.3). Only a replica
-    /// outside the in-sync, eligible and trailing sets obeys.
+    /// From leader to mirror: a checkpoint that replaces the mirror's data (§5.3). Only a replica outside the in-sync,
+    /// eligible and trailing sets installs it.
     Install {
         /// The leader's epoch.
         epoch: Epoch,
@@ -39,8 +39,8 @@ pub enum MirrorMessage {
         /// The encoded checkpoint: the state at the base of the leader's log, which continues from
         /// there.
         checkpoint: Bytes,
-        /// Set if an unclean election came after the last entry that both logs share. The mirror
-        /// then drops even applied entries, which are put aside (§5.2).
+        /// Set if an unclean election came after the last entry that both logs share. The mirror then drops even
+        /// applied entries, and sets them aside (§5.2).
         anew: Option<Anew>,
     },
     /// From mirror to leader: everything up to this index matches the leader's log and survives a
@@ -48,12 +48,11 @@ pub enum MirrorMessage {
     Durable {
         /// The epoch in which the logs were found to match.
         epoch: Epoch,
-        /// The highest version that a leader has told this copy (§6.6).
+        /// The highest catalog version that this replica has received from a leader (§6.6).
         version: Version,
         /// The durable index.
         index: Index,
-        /// Whether the entries are only received, so that they may be lost with this process
-        /// (§5.7).
+        /// Whether the entries may be unsynced, and so may be lost if this process crashes (§5.7).
         received: bool,
     },
     /// From mirror to leader: the mirror does not hold `prev`, or keeps entries that conflict with the leader's (§5.2).
@@ -66,8 +65,8 @@ pub enum MirrorMessage {
         base: Index,
         /// The last entry that the mirror knows to be committed; 0 from earlier releases.
         committed: Position,
-        /// Whether an unclean election has dropped entries that the mirror has applied, so that it
-        /// can only start anew (§5.2).
+        /// Whether an unclean election has dropped entries that the mirror has applied, so that it must be rebuilt
+        /// (§5.2).
         left_behind: bool,
         /// The first index of each epoch in the mirror's log, oldest first.
         history: Vec<Position>,
@@ -77,22 +76,22 @@ pub enum MirrorMessage {
         /// The higher epoch.
         epoch: Epoch,
     },
-    /// To any replica: a request for entries that the sender can no longer read (§5.4). It has no
-    /// epoch, since every entry is made only once.
+    /// To any replica: a request for entries that the sender can no longer read (§5.4). It needs no epoch, because an
+    /// entry is identified by its position.
     Fetch {
         /// The position of the first entry.
         first: Position,
         /// The index of the last entry.
         last: Index,
     },
-    /// The answer to `Fetch`.
+    /// The reply to `Fetch`.
     Fetched {
         /// Encoded entries, without gaps from the first requested one on.
         entries: Vec<Bytes>,
     },
 }
 
-/// Why a mirror drops even applied entries (§5.2).
+/// The unclean election because of which a mirror drops even applied entries (§5.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Anew {
     /// The last epoch start in the leader's log that is marked unclean.
@@ -101,7 +100,7 @@ pub struct Anew {
     pub common: Index,
 }
 
-/// Why messages leave the queue permanently (§3, `Settle`).
+/// The reason why messages leave the queue permanently (§3, `Settle`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SettleReason {
     /// A consumer acknowledged them, or rejected them and they are not dead-lettered.

@@ -1,6 +1,5 @@
-//! The mirror's side (§5). It stores the leader's entries where the logs match, drops entries that
-//! conflict, and reports what it has on disk. It applies only committed entries that it has on
-//! disk.
+//! The mirror role (§5). A mirror stores the leader's entries where the logs match, truncates conflicting entries, and
+//! reports its durable index. It applies only entries that are both committed and durable locally.
 
 use std::sync::Arc;
 
@@ -17,23 +16,23 @@ use crate::replica_state::ReplicaState;
 use crate::step::{Action, Conflict};
 use crate::types::{Epoch, Index, Moment, NodeId, Position};
 
-/// What a mirror has agreed on with the leader of the current epoch.
+/// A mirror's state towards the leader of the current epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Mirror {
     /// The leader, once it has sent its first message.
     leader: Option<NodeId>,
     /// The log matches the leader's up to this index, as found in this epoch (§5.2).
     matched: Index,
-    /// The highest commit index heard in this epoch.
+    /// The highest commit index received in this epoch.
     told: Index,
     /// The last durable index sent in this epoch.
     reported: Option<Index>,
-    /// Whether the leader expects an answer even if nothing has changed.
+    /// Whether the leader expects a reply even if nothing has changed.
     owed: bool,
-    /// Whether entries applied here are missing from the leader's log, so that the copy is set aside and rebuilt
+    /// Whether the leader's log lacks entries that are applied here, so that this log must be set aside and rebuilt
     /// (§5.2).
     left_behind: bool,
-    /// Whether it has refused to truncate entries that may be committed (§5.2).
+    /// Whether this mirror has refused to truncate entries that may be committed (§5.2).
     objects: bool,
 }
 
@@ -47,25 +46,23 @@ pub(crate) struct Append {
     pub(crate) entries: Vec<Bytes>,
 }
 
-/// Whether this replica has applied entries that the leader's log lacks since an unclean election
-/// (§5.2).
+/// Whether this replica has applied entries that an unclean election has dropped (§5.2).
 fn is_left_behind(state: &ReplicaState, unclean: Position) -> bool {
     let applied = state.queue_state.applied();
     let parted = applied.index >= unclean.index && applied.epoch < unclean.epoch;
-    // An incomplete copy has the session table of an earlier leader, whose log the new one may
-    // lack.
+    // An incomplete replica has the session table of an earlier leader, whose entries the new leader may lack.
     parted || (!state.log.is_whole() && state.log.whole().from < unclean.epoch)
 }
 
-/// Whether truncating from this index on would damage a complete copy (§5.2). Its session table
-/// came from a log that had entries which an unclean election has dropped.
+/// Whether truncating from this index on would invalidate a rebuilt replica (§5.2). Its session table reflects entries
+/// that an unclean election has dropped.
 fn breaks_copy(state: &ReplicaState, from: Index, unclean: Position) -> bool {
     let whole = state.log.whole();
     from <= whole.at.index && whole.from < unclean.epoch
 }
 
 impl Mirror {
-    /// A new epoch begins: nothing is agreed with its leader yet (§5.2 †).
+    /// Resets the state for a new epoch, in which no entry is known to match the leader's yet (§5.2 †).
     pub(crate) fn forget(&mut self) {
         let matched = self.matched;
         *self = Self::default();
@@ -74,7 +71,7 @@ impl Mirror {
         }
     }
 
-    /// Earlier reports meant something else (§5.7), so the mirror reports again.
+    /// Forces a new report, because the meaning of "durable" has changed (§5.7).
     pub(crate) fn report_again(&mut self) {
         self.reported = None;
     }
@@ -101,7 +98,8 @@ impl Mirror {
                 state.truncate(now, from, false, out);
             }
         }
-        // A leader that has lost the mark of an old unclean election writes it again, which excuses nothing.
+        // A leader that has lost the marker of an old unclean election writes it again. That marker does not justify a
+        // truncation.
         if !self.left_behind && !self.yields(state, unclean, evidence, out) {
             return self.say_diverged(state, out);
         }
@@ -154,7 +152,7 @@ impl Mirror {
         }
         state.store_epoch(now, out);
         if let Some(from) = cut {
-            // The leader has removed this replica before the catalog could elect it.
+            // If this mirror objected earlier, the leader has removed it before the catalog could elect it.
             let is_overruled = std::mem::take(&mut self.objects);
             out.extend(is_overruled.then_some(Action::Conflict(from, Conflict::Overruled)));
             state.truncate(now, from, from <= unclean.index || is_overruled, out);
@@ -173,7 +171,7 @@ impl Mirror {
         self.settle(state, now, out);
     }
 
-    /// Whether this log may give way to a leader's log that has the entry `theirs` (§5.2 †). If not, the mirror asks for
+    /// Whether this log may yield to a leader's log that has the entry `theirs` (§5.2 †). If not, the mirror asks for
     /// another leader, or prepares to be rebuilt.
     fn yields(&mut self, state: &ReplicaState, theirs: Position, leader: Evidence, out: &mut Vec<Action>) -> bool {
         match state.resolve(theirs, leader) {
@@ -201,10 +199,9 @@ impl Mirror {
         }
     }
 
-    /// Replaces the copy by the leader's checkpoint (§5.3). The replica obeys only if it is outside
-    /// the in-sync, eligible and trailing sets. It must also lack the checkpoint's base, or have
-    /// been left behind by an unclean election: a late duplicate must not undo what was reported
-    /// since.
+    /// Replaces the replica's data with the leader's checkpoint (§5.3), but only if the replica is outside the in-sync,
+    /// eligible and trailing sets. It must also lack the checkpoint's base, or have been left behind by an unclean
+    /// election, because a delayed duplicate must not discard entries that were reported since.
     pub(crate) fn on_install(
         &mut self,
         state: &mut ReplicaState,
@@ -228,8 +225,7 @@ impl Mirror {
             self.owed = true;
             return self.settle(state, now, out);
         }
-        // The applied catalog may be outdated and still count this replica. The message is then
-        // ignored; the leader sends it again.
+        // A stale applied catalog may still list this replica. The message is then ignored, and the leader resends it.
         let counted = state.assignment.as_ref().is_none_or(|assignment| assignment.counts(&state.me.member()));
         if counted && !careless {
             return;

@@ -1,10 +1,8 @@
-//! Rules that tests can break on purpose, to show that the simulations notice:
-//! those of the replicas here, and those of the shard that the replicas serve.
-//! Outside of tests and the `mutations` feature none of this is compiled in:
-//! [`on`] is a constant.
+//! Fault injection for mutation tests. A test deliberately breaks one rule of the replicas, the shards or the node, to
+//! show that the simulations detect it. Outside tests and the `mutations` feature, [`on`] is a constant and the broken
+//! variants are compiled out.
 
-/// Declares the rules, with where docs/REPLICATION.md states each and what is
-/// done instead.
+/// Declares the mutations, each with its section of docs/REPLICATION.md and the faulty behaviour.
 macro_rules! rules {
     ($($(#[$about:meta])* $list:ident { $($name:ident $section:literal $instead:literal,)* })*) => {
         /// A rule to break.
@@ -28,7 +26,7 @@ macro_rules! rules {
 }
 
 rules! {
-    /// Those of the replicas.
+    /// Mutations of the replicas.
     REPLICA {
         ConfirmBeforeSlowestMirror "§1" "commit entries that only the leader has on disk",
         CommitUnsynced "§1" "commit entries that no replica has on disk",
@@ -78,7 +76,7 @@ rules! {
         CompactAboveCheckpoint "§3" "remove message bodies for settles that the checkpoint on disk lacks",
         SettleTwice "§3" "report a repeated settle as effective",
     }
-    /// Those of the shards.
+    /// Mutations of the shards.
     SHARD {
         ServeBeforeInherited "§6.4" "a new leader serves before its inherited log is committed",
         SettleUncommitted "§4.2" "notify the entry node of a settle before it is committed",
@@ -101,7 +99,7 @@ rules! {
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
         EndHeldSessions "§4.8" "end sessions while a new leader holds their publishes back",
     }
-    /// Those of the code around the shards: the catalog, the startup sequence and the drivers.
+    /// Mutations of the catalog, the startup sequence and the drivers.
     NODE {
         ActOnReplay "§5.6" "a starting node acts on the catalog states that it replays",
         KeepDroppedWitness "§6.3" "a node that has dropped its replica reports what an unclean election lost",
@@ -112,19 +110,19 @@ rules! {
         IgnoreLease "§6.7" "serve clients without a lease",
         SilentLoss "§6.8" "a link drops a message without breaking",
     }
-    /// Those of the note of recipients, which have a model of their own.
+    /// Mutations of the recipient tracking, which has its own model.
     RECIPIENTS {
         DeliverUnrecorded "§6.7" "deliver to a process before the note that lists it is committed",
         TrustVoidRecipients "§6.7" "a new leader trusts a note of an earlier generation",
     }
-    /// Those of partitioned queues.
+    /// Mutations of partitioned queues.
     PARTITIONS {
         AcceptMisrouted "§6.11" "a partition accepts messages of groups that have moved",
         NackMisrouted "§6.11" "an entry node passes on the refusal of a leader that knows more partitions",
         ClearEarly "§6.11" "a partition reports that it is clear while it has messages of moved groups",
         OvertakeDelivery "§6.11" "the report of a lowered share overtakes a delivery that waits for a lease",
     }
-    /// Those of the shards that lose no message, so that only a comparison of two runs notices them.
+    /// Mutations of the shards that lose no message, and are detected only by comparing two runs.
     OBSERVABLE {
         ForgetNotes "§6.10" "a new leader ignores pauses, moves to the back and deferred dead letters",
         ForgetUsage "§6.10" "a new leader takes the queue for one that was just declared",
@@ -146,12 +144,12 @@ mod active {
         static ACTIVE: Cell<Option<Mutation>> = const { Cell::new(None) };
     }
 
-    /// Breaks this rule, or none, on this thread from now on.
+    /// Sets or clears the active mutation of this thread.
     pub fn set(mutation: Option<Mutation>) {
         ACTIVE.with(|active| active.set(mutation));
     }
 
-    /// Calls a function while this rule is broken. A panic also restores the rule.
+    /// Calls a function with this mutation active. The mutation is cleared even if the function panics.
     pub fn with<T>(mutation: Mutation, function: impl FnOnce() -> T) -> T {
         struct Restore;
         impl Drop for Restore {
@@ -174,7 +172,7 @@ mod active {
 #[cfg(any(test, feature = "mutations"))]
 pub use active::{on, set, with};
 
-/// Whether this rule is broken: never.
+/// Always false, because mutations are compiled out.
 #[must_use]
 #[cfg(not(any(test, feature = "mutations")))]
 pub const fn on(_: Mutation) -> bool {

@@ -1,6 +1,5 @@
-//! Notes (§3): decisions of a leader that its successor has to keep to, although they do not change
-//! which messages are live. The core only stores them. A note about a message ends when the message
-//! is settled.
+//! Notes (§3) record decisions of a leader that do not change which messages are live, but that its successor must
+//! honour. The core only stores them. A note about a message is removed when the message is settled.
 
 mod encoding;
 
@@ -29,7 +28,7 @@ pub enum Note {
     Paused(Vec<(u64, u64)>),
     /// These offsets go to the back of the queue, in this order. A message's next return ends the note.
     MovedBack(Vec<u64>),
-    /// These messages are permanently hidden from consumers, and wait for another queue to take them.
+    /// These messages are permanently hidden from consumers, and wait to be accepted by another queue.
     Leaving {
         /// The leader's code for the reason.
         reason: u8,
@@ -83,9 +82,9 @@ pub enum Note {
 pub struct Exemption {
     /// The offset after the last copied message.
     pub below: Offset,
-    /// The limit on the number of messages. Another value ends the exemption.
+    /// The limit on the number of messages. Changing the limit ends the exemption.
     pub max_length: Option<u64>,
-    /// The same for the limit on bytes.
+    /// The limit on bytes. Changing the limit ends the exemption.
     pub max_bytes: Option<u64>,
 }
 
@@ -100,7 +99,7 @@ pub struct Purge {
     pub messages: u64,
 }
 
-/// How a queue that deletes itself has been used.
+/// The usage of a queue that is deleted automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Usage {
     /// An auto-delete queue has had a consumer.
@@ -114,25 +113,26 @@ pub struct Usage {
 pub struct Idle {
     /// Its last use, in milliseconds since 1970.
     pub since: u64,
-    /// The `x-expires` in force, in milliseconds. Another value restarts the time.
+    /// The `x-expires` in effect, in milliseconds. Changing it restarts the timer.
     pub expires: u64,
 }
 
-/// The notes in force.
+/// The notes in effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Notes {
     paused: BTreeMap<u64, u64>,
     /// By offset: the queue's next offset at the time of the move, and the number of the move.
     moved_back: BTreeMap<u64, (u64, u64)>,
-    /// Restarts when `moved_back` is empty, so that a replica that joins later counts alike.
+    /// The number of the last move. It is reset when `moved_back` is empty, so that a replica that joins later assigns
+    /// the same numbers.
     moves: u64,
     leaving: BTreeMap<u8, RangeSet>,
     annotated: BTreeMap<u64, Vec<Annotation>>,
     queue: QueueNotes,
 }
 
-/// The notes that are about no message. Each replaces its predecessor, so replaying a log over a later state
-/// ends in that state again (§5.3).
+/// The notes about the queue as a whole. Each replaces its predecessor, so replaying a log over a later state yields
+/// that state again (§5.3).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct QueueNotes {
     usage: Usage,
@@ -308,12 +308,12 @@ impl Notes {
         producers.count() * 48 + positions.iter().len() * 48 + positions.metadata_bytes() + aborted.len() * 16
     }
 
-    /// The notes that are about no message.
+    /// A copy with only the notes about the queue as a whole.
     pub(crate) fn without_messages(&self) -> Self {
         Self { queue: self.queue.clone(), ..Self::default() }
     }
 
-    /// Adds a note, as far as it is about live messages. `next` is the queue's next offset.
+    /// Applies a note, ignoring offsets that are not live. `next` is the queue's next offset.
     pub(crate) fn apply(&mut self, note: &Note, live: &RangeSet, next: u64) {
         match note {
             Note::Paused(pauses) => self.paused.extend(pauses.iter().copied().filter(|(at, _)| live.contains(*at))),
@@ -352,7 +352,7 @@ impl Notes {
         }
     }
 
-    /// Ends the notes on where these messages are in the queue.
+    /// Removes the pauses and moves of returned messages.
     pub(crate) fn returned(&mut self, offsets: Range<u64>) {
         self.paused.extract_if(offsets.clone(), |_, _| true).for_each(drop);
         self.moved_back.extract_if(offsets, |_, _| true).for_each(drop);
@@ -361,7 +361,7 @@ impl Notes {
         }
     }
 
-    /// Ends all notes on these messages.
+    /// Removes all notes on settled messages.
     pub(crate) fn settled(&mut self, offsets: Range<u64>) {
         if !self.queue.aborted.is_empty() {
             for (marker, producer) in self.queue.abort_markers.extract_if(offsets.clone(), |_, _| true) {
@@ -371,7 +371,7 @@ impl Notes {
         self.forget(offsets);
     }
 
-    /// Ends the notes that make up the states of these messages.
+    /// Removes the notes that make up the states of these messages.
     fn forget(&mut self, offsets: Range<u64>) {
         if !self.annotated.is_empty() {
             self.annotated.extract_if(offsets.clone(), |_, _| true).for_each(drop);

@@ -1,4 +1,4 @@
-//! English plurals for messages that people read.
+//! English plurals for user-facing messages.
 
 use std::fmt::Display;
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Offset;
 
-/// Where a consumer or a group continues.
+/// The point at which a consumer or a group resumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StoredPosition {
     /// The next offset to read. It is not checked against the log.
@@ -26,11 +26,11 @@ pub struct StoredPosition {
 pub struct Author {
     /// A hash of the name of the user who has created the position; 0 if that is unknown.
     pub user: u32,
-    /// The right by which it was written.
+    /// The permission under which it was written.
     pub role: Role,
 }
 
-/// The right by which a position is written. The numbers are stored.
+/// The permission under which a position is written. The numbers are part of the storage format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// The user has the permission for the position's name, or is unknown.
@@ -38,7 +38,7 @@ pub enum Role {
     Permitted = 0,
     /// The user may only read the stream. Groups ignore such a position.
     Reader = 1,
-    /// A Kafka group has committed it. A mere reader cannot change it.
+    /// A Kafka group has committed the position. A user who may only read cannot change it.
     Group = 2,
 }
 

@@ -12,12 +12,12 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::notes::Note;
 use crate::types::Offset;
 
-/// The most [numbered](Producer::numbered) producers that a queue remembers. Kafka's producers get a new number whenever
-/// they start, so most are never used again.
+/// The maximum number of [numbered](Producer::numbered) producers per queue. Kafka producers get a new number whenever
+/// they start, so most numbers are never used again.
 pub const MAX_PRODUCERS: usize = 16_384;
-/// The same for producers that have chosen their names, and that may return after any time.
+/// The maximum number of producers with self-chosen names, which may reconnect after any length of time.
 pub const MAX_NAMED_PRODUCERS: usize = 65_536;
-/// The most open transactions. Their producers are never replaced.
+/// The maximum number of open transactions. Their producers are never evicted.
 pub const MAX_TRANSACTIONS: usize = MAX_PRODUCERS / 2;
 
 /// The number of writes whose offsets are remembered. Kafka's producers have five requests in flight.
@@ -42,7 +42,7 @@ pub struct OpenTransaction {
     pub first: Option<Offset>,
 }
 
-/// What a queue remembers of one producer.
+/// A queue's state for one producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProducerState {
     /// Its highest epoch.
@@ -79,7 +79,8 @@ impl ProducerState {
         self.recent.last().map(|written| written.last)
     }
 
-    /// The first and last sequence number of a message. A wrapped number means the one that is nearest to the last write.
+    /// The first and last sequence number of a message. A wrapped number is resolved to the value nearest to the last
+    /// write.
     fn sequences(&self, producer: &Producer, span: u64) -> (u64, u64) {
         if producer.allows_gaps {
             return (producer.sequence, producer.sequence);
@@ -280,8 +281,8 @@ impl Producers {
         Ok(Note::Producer { name, state: Some(state) })
     }
 
-    /// Records a new message. One that is copied from another log has a transaction, but no `producer`. Returns the
-    /// note for an aborted transaction.
+    /// Records a new message, and returns a note if the message aborts a transaction. A message copied from another log
+    /// has a transaction, but no `producer`.
     pub(crate) fn record(
         &mut self,
         name: &[u8],
@@ -295,7 +296,7 @@ impl Producers {
             let Some(marker) = transaction.filter(|it| it.part != Part::Data) else {
                 producer.iter().for_each(|producer| state.add_write(producer, span, offset.0));
                 if transaction.is_some() {
-                    // A copied message does not know its transaction's number.
+                    // A copied message does not carry its transaction's number.
                     let number = state.next_transaction();
                     state.open.get_or_insert(OpenTransaction { number, first: None }).first.get_or_insert(offset);
                 }
@@ -307,8 +308,8 @@ impl Producers {
         })
     }
 
-    /// Forgets the idlest producers of a kind that has too many, and returns their names. It removes a sixteenth, so
-    /// that the search is rare.
+    /// Evicts the least recently active producers of a kind that exceeds its limit, and returns their names. An extra
+    /// sixteenth of the limit is evicted to amortize the search.
     pub(crate) fn evict(&mut self) -> Vec<Bytes> {
         let kinds = [(true, self.numbered, MAX_PRODUCERS), (false, self.named(), MAX_NAMED_PRODUCERS)];
         let Some((kind, count, max)) = kinds.into_iter().find(|(_, count, max)| count > max) else { return Vec::new() };

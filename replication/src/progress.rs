@@ -1,4 +1,4 @@
-//! What a leader knows about one mirror, and how it feeds the mirror (§4.1, §5.2, §5.3).
+//! A leader's replication state for one mirror, and the logic that sends entries to it (§4.1, §5.2, §5.3).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,18 +12,18 @@ use crate::replica_state::ReplicaState;
 use crate::step::Action;
 use crate::types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
-/// The stage of contact with a mirror.
+/// The phase of replication to a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Phase {
-    /// The leader sends entries without waiting for answers.
+    /// The leader sends entries without waiting for replies.
     Streaming,
-    /// The last entry that both logs share was computed. The leader sends one batch after it and
-    /// waits for the answer.
+    /// The leader has computed the last entry that both logs share. It sends one batch after that entry and waits for
+    /// the reply.
     Comparing {
         /// The index of that entry.
         common: Index,
     },
-    /// The leader sent a checkpoint and waits for the answer.
+    /// The leader has sent a checkpoint and waits for the reply.
     Installing {
         /// The checkpoint's base, after which the log begins.
         base: Index,
@@ -34,36 +34,35 @@ pub(crate) enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
-    /// The catalog version with which the leader took the mirror in. Reports with an older version
-    /// are about an earlier copy (§6.6).
+    /// The catalog version at which the leader added the mirror. Reports with an older version are about an earlier
+    /// replica on that node (§6.6).
     pub(crate) since: Version,
-    /// The node's process that is in contact. Its disk is the member that can be in sync.
+    /// The node's connected process. Its disk identifies the member that can be in sync.
     pub(crate) process: Option<Process>,
     pub(crate) linked: bool,
     pub(crate) phase: Phase,
     /// The next entry to send.
     next: Index,
-    /// The durable index that this process has reported in this epoch (§1). It never goes back.
+    /// The durable index that this process has reported in this epoch (§1). It never decreases.
     pub(crate) durable: Option<Index>,
     /// Unacknowledged entries: the index, the size in bytes, and the last index of the log at the
     /// time of sending.
     in_flight: VecDeque<(Index, usize, Index)>,
     in_flight_bytes: usize,
     reading: Option<Index>,
-    /// When the leader last sent something that needs an answer, or received an answer.
+    /// When the leader last sent a request or received a reply.
     asked: Moment,
     /// When the durable index last advanced.
     pub(crate) advanced: Moment,
     /// The last entry that both logs share, according to the mirror's last
     /// [`MirrorMessage::Diverged`].
     common: Index,
-    /// An unclean election has dropped entries that the mirror has applied, so it can only start
-    /// anew (§5.2).
+    /// An unclean election has dropped entries that the mirror has applied, so it must be rebuilt (§5.2).
     left_behind: bool,
-    /// Set while the mirror needs a new copy and is in no set that counts. All messages below this
-    /// offset are older than that.
+    /// The log's next offset at the time when the mirror first needed a rebuild. `None` if it needs none, or is in the
+    /// in-sync, eligible or trailing set.
     anew: Option<Offset>,
-    /// The entry with which the copy sent to it in this epoch is complete (§5.3).
+    /// The entry that completes the rebuild started in this epoch (§5.3).
     pub(crate) whole: Index,
     /// The commit index last sent to the mirror.
     told: Index,
@@ -72,9 +71,9 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Creates the state of a mirror before the first contact. The mirror is assumed to have the
-    /// log up to `last`, and its link to be up until the driver says otherwise. What is sent over a
-    /// broken link is lost and sent again later.
+    /// Creates the state of a mirror before the first contact. The mirror is assumed to have the log up to `last`, and
+    /// its link to be up until the driver reports a failure. Messages sent over a failed link are lost, and resent
+    /// later.
     pub(crate) fn new(node: NodeId, since: Version, last: Index, now: Moment) -> Self {
         Self {
             node,
@@ -102,9 +101,8 @@ impl Progress {
         self.process.map(Process::member)
     }
 
-    /// Whether a message from this process counts. A later boot replaces the earlier one, whose
-    /// reports are then forgotten. A process with another disk is accepted only after a new link
-    /// came up.
+    /// Whether to accept a message from this process. A later boot replaces the earlier one, whose reports are
+    /// discarded. A process with another disk is accepted only after a new link has come up.
     pub(crate) fn admit(&mut self, from: Process, now: Moment) -> bool {
         match self.process {
             Some(process) if process == from => {}
@@ -118,7 +116,7 @@ impl Progress {
 
     fn meet(&mut self, process: Process, now: Moment) {
         if self.process != Some(process) {
-            // §1: what another process has reported does not count for this one.
+            // §1: reports from another process do not count for this one.
             self.durable = None;
             self.left_behind = false;
             self.process = Some(process);
@@ -154,7 +152,7 @@ impl Progress {
     pub(crate) fn is_quiet(&self, state: &ReplicaState) -> bool {
         let (last, commit) = (state.log.last().index, state.queue_state.applied().index);
         if self.linked && self.waits(state) {
-            // It waits for an operator, or for old messages to be consumed. Neither needs ticks.
+            // The mirror waits for an operator, or for old messages to be consumed. Neither needs ticks.
             return true;
         }
         if self.linked { self.is_current(last) && self.told == commit } else { self.durable == Some(last) }
@@ -186,8 +184,7 @@ impl Progress {
         }
     }
 
-    /// The mirror lacks the entry before the ones sent. Finds the last entry that both logs share
-    /// (§5.2).
+    /// Handles a mirror's rejection of an append by finding the last entry that both logs share (§5.2).
     pub(crate) fn on_diverged(
         &mut self,
         state: &ReplicaState,
@@ -196,7 +193,7 @@ impl Progress {
         out: &mut Vec<Action>,
     ) {
         let common = state.log.common_with(history, last).max(self.durable.unwrap_or_default());
-        // A mirror gives this answer to every append in flight. Only the first answer matters.
+        // A mirror rejects every append in flight. Only the first rejection matters.
         let fresh = now.micros_since(self.asked) < state.settings.resend;
         let known = match self.phase {
             Phase::Streaming => false,
@@ -225,14 +222,14 @@ impl Progress {
         self.member().is_some_and(counts)
     }
 
-    /// Notes that the mirror needs a new copy, unless it is in a set that counts.
+    /// Records that the mirror needs a rebuild, unless it is in the in-sync, eligible or trailing set.
     fn starts_anew(&mut self, state: &ReplicaState) {
         if self.anew.is_none() && !self.is_counted(state) {
             self.anew = Some(state.log.next_offset());
         }
     }
 
-    /// The mirror is in a set that counts, so it has a copy to continue from.
+    /// Cancels the rebuild: the mirror is in the in-sync, eligible or trailing set, so it has a log to continue from.
     pub(crate) fn counts(&mut self) {
         self.anew = None;
     }
@@ -241,9 +238,8 @@ impl Progress {
         self.anew.is_some()
     }
 
-    /// Whether the mirror is sent nothing for the time being, under manual synchronization (§5.3).
-    /// It waits until an operator allows a new copy, or until all messages are gone that were there
-    /// before the mirror needed one.
+    /// Whether manual synchronization suspends replication to the mirror (§5.3). Replication resumes when an operator
+    /// allows the rebuild, or when all messages that predate the need for it are settled.
     pub(crate) fn waits(&self, state: &ReplicaState) -> bool {
         let Some(came) = self.anew else { return false };
         let manual = state.assignment.as_ref().and_then(|assignment| assignment.manual.as_ref());
@@ -257,9 +253,9 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
-    /// Whether the send window has room. For committed entries, out-of-sync mirrors get a smaller
-    /// window, so catch-up barely slows the queue. They still get more than comes in meanwhile, so
-    /// catch-up ends (§5.3).
+    /// Whether the send window has room. Out-of-sync mirrors get a smaller window for committed entries, so that
+    /// catching up barely slows the queue. They still receive entries faster than new ones are appended, so they
+    /// eventually catch up (§5.3).
     fn has_room(&self, state: &ReplicaState) -> bool {
         let settings = &state.settings;
         let Some((_, _, end)) = self.in_flight.front() else { return true };
@@ -271,7 +267,7 @@ impl Progress {
                 || self.is_counted(state))
     }
 
-    /// Sends what the window allows, from memory or by reading the store.
+    /// Sends as many entries as the window allows, from memory or from the store.
     pub(crate) fn feed(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let settings = &state.settings;
         if self.next <= state.log.base().index || self.left_behind {
@@ -359,10 +355,12 @@ impl Progress {
         out.push(Action::Send { to: self.node, message });
     }
 
-    /// §5.3: starts the mirror anew from a checkpoint at the log's base, if it needs entries that
-    /// are no longer kept or was left behind. A node in a set that counts gets no checkpoint. The
-    /// log of such a member ends before the base only if its disk has lost entries. An append names the base, so that it
-    /// leaves the set.
+    /// Rebuilds the mirror from a checkpoint at the log's base, because it needs released entries or was left behind
+    /// (§5.3).
+    ///
+    /// A node in the in-sync, eligible or trailing set gets no checkpoint. Its log ends before the base only if its
+    /// disk has lost entries. It is sent an append that follows the base instead, which makes it detect the loss and
+    /// leave the set.
     fn install(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         if state.assignment.is_none() {
             return;
@@ -388,7 +386,7 @@ impl Progress {
         out.push(Action::Send { to: self.node, message });
     }
 
-    /// Whether the node is in a set that counts, with any disk.
+    /// Whether the node is in the in-sync, eligible or trailing set, with any disk.
     fn is_node_counted(&self, state: &ReplicaState) -> bool {
         state.assignment.as_ref().is_some_and(|assignment| {
             let mut counted = assignment.isr.iter().chain(&assignment.eligible).chain(&assignment.trailing);
@@ -403,7 +401,7 @@ impl Progress {
         self.next = next;
     }
 
-    /// The index up to which the log may be released, as far as this mirror is concerned.
+    /// The highest index that this mirror allows the leader to release.
     pub(crate) fn hold(&self, state: &ReplicaState, now: Moment) -> Index {
         if !self.linked || now >= self.kept_until || self.waits(state) {
             return Index(u64::MAX);
@@ -414,13 +412,13 @@ impl Progress {
         }
     }
 
-    /// Sends something that the mirror has to answer.
+    /// Sends a message that the mirror must reply to.
     fn ask(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let lacks_base = self.next <= state.log.base().index && !mutation::on(Mutation::KeepEmptiedMember);
         match self.phase {
-            // An append before the base would match, and the member would never learn what it has lost.
+            // An append before the base would match, and the member would never detect its loss.
             Phase::Streaming if lacks_base && self.is_node_counted(state) => self.name_base(state, now, out),
-            // The mirror answers whether it has everything sent so far or where its log diverges.
+            // The mirror either acknowledges everything sent so far, or reports where its log diverges.
             Phase::Streaming => self.send(state, now, Vec::new(), out),
             Phase::Comparing { common } => {
                 self.forget_in_flight();
@@ -438,16 +436,16 @@ impl Progress {
     }
 
     pub(crate) fn on_tick(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        // A broken link is tried too, but rarely. So the protocol works even if the driver does not
-        // report that the link is back.
+        // A failed link is probed too, at a longer interval, so that the protocol recovers even if the driver does not
+        // report the reconnection.
         let patience = if self.linked { state.settings.resend } else { state.settings.mirror_timeout };
         let silent = now.micros_since(self.asked) >= patience;
-        // An append that comes soon tells the commit index for free.
+        // Wait briefly before sending the commit index on its own, because the next append would carry it.
         let is_idle = self.linked && now.micros_since(self.asked) >= state.settings.resend / 4;
         if silent && !self.is_current(state.log.last().index) && !(self.linked && self.waits(state)) {
             self.ask(state, now, out);
         } else if is_idle && self.told < state.queue_state.applied().index && self.phase == Phase::Streaming {
-            // No append has told the mirror the newest commit index yet.
+            // No append has carried the latest commit index yet.
             self.send(state, now, Vec::new(), out);
         }
         self.feed(state, now, out);

@@ -109,8 +109,8 @@ const BOUNDS: [&str; 4] = [
     "messages=1,crashes=1,ticks=1,minimum=1",
 ];
 
-/// The scenario that fails if the rule is broken. It is for rules whose violation is unlikely to
-/// occur in the simulation and the model.
+/// The scenario that fails if the rule is broken. Scenarios cover rules whose violation is unlikely to show in the
+/// simulation or the model.
 fn scenario(rule: Mutation) -> Option<(&'static str, fn())> {
     macro_rules! named {
         ($part:ident::$name:ident) => {
@@ -140,7 +140,7 @@ fn scenario(rule: Mutation) -> Option<(&'static str, fn())> {
     }
 }
 
-/// Breaks the rule and runs the model checker. Returns how it finds a violation, if it does.
+/// Runs the model checker with the rule broken, and describes the counterexample if it finds one.
 fn modelled(rule: Mutation) -> Option<String> {
     BOUNDS.iter().find_map(|bound| {
         let verdict = model::check(&bound.parse().unwrap(), Some(rule));

@@ -69,7 +69,7 @@ impl QueueState {
         &self.doomed
     }
 
-    /// The deduplication keys of messages that were taken.
+    /// The deduplication keys of accepted messages.
     #[must_use]
     pub fn keys(&self) -> &Keys {
         &self.keys
@@ -110,13 +110,13 @@ impl QueueState {
         self.notes().and_then(|notes| notes.producers().first_unstable()).unwrap_or(self.next_offset)
     }
 
-    /// The sessions, and what was published in each.
+    /// The sessions and their accepted publishes.
     #[must_use]
     pub fn sessions(&self) -> &SessionTable {
         &self.sessions
     }
 
-    /// The notes in force, if there are any.
+    /// The notes in effect, if there are any.
     #[must_use]
     pub fn notes(&self) -> Option<&Notes> {
         self.notes.as_deref()
@@ -129,8 +129,8 @@ impl QueueState {
             as u64
     }
 
-    /// The queue state at the base of a log, where everything before is settled. Sessions, the
-    /// watermark and notes about no message may be of a later index, since replaying entries over them changes nothing (§5.3).
+    /// The queue state at the base of a log, where all earlier messages are settled. The sessions, the watermark and
+    /// the queue-wide notes may be from a later index, because replaying entries over them has no effect (§5.3).
     pub(crate) fn at_base(&self, base: Position, next_offset: Offset) -> Self {
         Self {
             applied: base,
@@ -321,7 +321,7 @@ impl QueueState {
         }
     }
 
-    /// Reads the notes that follow the rest of the state, if the checkpoint says that there are any.
+    /// Decodes the notes that follow the rest of the state in a checkpoint whose version includes them.
     pub(crate) fn decode_notes(&mut self, from: &mut Reader<'_>) -> Result<(), Malformed> {
         self.notes = Some(Box::new(Notes::decode(from)?));
         Ok(())

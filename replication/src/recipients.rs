@@ -14,7 +14,7 @@ use crate::types::{Index, Process};
 /// The note in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Recipients {
-    /// The catalog's generation when the note was written. The note is void in any other generation.
+    /// The catalog's generation when the note was written. The note is invalid in any other generation.
     pub generation: u32,
     /// The processes whose clients may receive or hold messages, and the leader's own while it dead-letters.
     pub processes: Vec<Process>,
@@ -38,7 +38,7 @@ impl Recipients {
     }
 }
 
-/// A leader's recipients, and how much of them the log guarantees to a successor.
+/// A leader's recipients, and the extent to which the log guarantees them to a successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Recorder {
     current: Recipients,
@@ -49,7 +49,7 @@ pub struct Recorder {
     widened_at: Index,
 }
 
-/// How the recipients differ from the last note.
+/// The difference between the recipients and the last note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 enum Change {
     /// The last note still covers everything that the leader does.
@@ -58,7 +58,7 @@ enum Change {
 }
 
 impl Recorder {
-    /// Continues from the last note of the inherited log. Returns that note, unless it is void.
+    /// Continues from the last note of the inherited log. Returns that note if it is still valid.
     pub fn inherit<'a>(&mut self, noted: Option<&'a Recipients>) -> Option<&'a Recipients> {
         let generation = self.current.generation;
         let noted =
@@ -67,7 +67,7 @@ impl Recorder {
         Some(noted)
     }
 
-    /// Follows the catalog. A new generation voids all earlier notes.
+    /// Adopts the catalog's generation. A new generation invalidates all earlier notes.
     pub fn set_generation(&mut self, generation: u32) {
         if std::mem::replace(&mut self.current.generation, generation) != generation {
             (self.is_noted, self.widened_at) = (false, Index(0));

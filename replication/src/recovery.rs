@@ -1,5 +1,5 @@
-//! Restores a replica's log and queue state from what the store has at the start. What cannot be
-//! read is noted as damage (§5.4). Only data that can be read but makes no sense is an error.
+//! Restores a replica's log and queue state from the store at startup. Unreadable data is recorded as damage (§5.4).
+//! Only data that is readable but invalid is an error.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::record::{self, Entry, Record, RecordError};
 use crate::settings::Settings;
 use crate::types::{Boot, Epoch, Index, Position, QueueId};
 
-/// Why a stored log cannot be used: a later version has written it, or it is not a valid log.
+/// A stored log is invalid, or was written by a later version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
     /// The checkpoint cannot be read.
@@ -33,7 +33,7 @@ pub enum RecoveryError {
         /// The reason.
         error: RecordError,
     },
-    /// The log has a hole.
+    /// The log has a gap.
     #[error("queue {queue}: entry {found} does not follow {after}")]
     Gap {
         /// The queue.
@@ -45,10 +45,10 @@ pub enum RecoveryError {
     },
 }
 
-/// A log is verified whole at the start if it has up to this many bytes before its checkpoint.
+/// A log is verified completely at startup if it has at most this many bytes before its checkpoint.
 const VERIFIED_BYTES: u64 = 64 << 20;
 
-/// A queue's log as it is read back at start.
+/// A queue's log while it is read back at startup.
 #[derive(Clone, Debug)]
 pub struct Recovery {
     pub(crate) queue: QueueId,
@@ -56,24 +56,23 @@ pub struct Recovery {
     pub(crate) log: Log,
     pub(crate) queue_state: QueueState,
     pub(crate) damaged: Damaged,
-    /// The process that vouched for everything it had received, if one did (§5.7).
+    /// The process, if any, that reported entries as durable on receipt (§5.7).
     pub(crate) received: Option<Boot>,
-    /// Whether that process may have ended before everything was on disk.
+    /// Whether that process may have crashed with unsynced writes.
     unsynced: bool,
     /// How many unreadable entries follow the last one in the log.
     unread: u64,
 }
 
 impl Recovery {
-    /// Recovery of a queue of which nothing is stored here.
+    /// The recovery of a queue that has no data on this node.
     #[must_use]
     pub fn empty(queue: QueueId) -> Self {
         let (log, queue_state, damaged) = (Log::default(), QueueState::default(), Damaged::default());
         Self { queue, epoch: Epoch(0), log, queue_state, damaged, received: None, unsynced: false, unread: 0 }
     }
 
-    /// Adds the stored [`Write::Received`], and whether that process may have ended before
-    /// everything that it had received was on disk (§5.7 †).
+    /// Adds the stored [`Write::Received`], and whether that process may have crashed with unsynced writes (§5.7 †).
     ///
     /// [`Write::Received`]: crate::step::Write::Received
     #[must_use]
@@ -148,7 +147,7 @@ impl Recovery {
             Err(_) if record::check(&bytes).is_err() => None,
             Err(error) => return Err(RecoveryError::Entry { queue, after: after.index, error }),
         };
-        // An intact entry with another index or epoch comes from a misplaced or lost write.
+        // An intact entry with the wrong index or epoch results from a misdirected or lost write.
         let entry = entry.filter(|Entry { position, .. }| {
             position.index == index && if applied { self.log.holds(*position) } else { position.epoch >= after.epoch }
         });
@@ -179,9 +178,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// The queue's state after the last entry, as if everything in the log were committed: it has all that
-    /// the queue has, and maybe more. `None` if an entry that was pushed is damaged, so that this state is
-    /// not known.
+    /// The queue's state after the last entry, as if the whole log were committed. It includes all of the queue's
+    /// messages, and possibly more. Returns `None` if a pushed entry is damaged.
     #[must_use]
     pub fn state_at_end(self) -> Option<QueueState> {
         let Self { mut log, mut queue_state, damaged, .. } = self.finish();

@@ -1,5 +1,5 @@
-//! One replica of one queue. It passes each event to its present role, leader or mirror, and
-//! changes the role when the applied catalog or a newer epoch asks for it.
+//! One replica of one queue. It passes each event to its current role, leader or mirror, and changes roles when the
+//! applied catalog or a newer epoch requires it.
 
 mod inspect;
 mod stored;
@@ -23,8 +23,8 @@ use crate::types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, 
 pub use inspect::{MirrorState, MirrorStatus};
 pub use stored::StoredLog;
 
-/// A replica, which leads or mirrors as the applied catalog says. Its inputs and outputs are
-/// described in [`crate::step`], and so are the duties of its driver.
+/// A replica, which is a leader or a mirror according to the applied catalog. [`crate::step`] describes its inputs and
+/// outputs, and the obligations of its driver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Replica {
     pub(crate) state: ReplicaState,
@@ -78,15 +78,15 @@ impl Replica {
             Event::LogRead { reader, first, entries } => self.on_read(now, reader, first, entries, out),
             Event::Damaged(index) => self.on_damage(now, index, out),
             Event::Tick => self.on_tick(now, out),
-            // The mirrors of a quiet leader need nothing of its log.
+            // The mirrors of an idle leader need no entry of its log.
             Event::Idle if self.has_settled_log() => self.state.take_checkpoint(now, Index(u64::MAX), out),
             Event::Idle => {}
         }
         debug_assert_eq!(self.check_invariants(), Ok(()));
     }
 
-    /// Adds a proposal to the next log entry. A mirror ignores it: a leader that has stepped down
-    /// answers nobody.
+    /// Adds a proposal to the next log entry. A mirror ignores it, because a leader that has stepped down sends no
+    /// replies.
     pub fn propose(&mut self, clock: Clock, proposal: Proposal, out: &mut Vec<Action>) {
         let now = self.at(clock);
         if let Role::Leader(leader) = &mut self.role {
@@ -94,8 +94,8 @@ impl Replica {
         }
     }
 
-    /// Writes everything proposed since the last entry as one entry, unless it may gather more
-    /// (§4.1). Call it once at the end of each turn.
+    /// Appends the proposals since the last entry as one entry, unless that should wait for more (§4.1). Call this once
+    /// at the end of each turn.
     pub fn seal(&mut self, clock: Clock, out: &mut Vec<Action>) {
         let now = self.at(clock);
         if let Role::Leader(leader) = &mut self.role {
@@ -117,7 +117,7 @@ impl Replica {
         let saved = entries.iter().map(|(index, size, entry)| (*index, size.saturating_sub(entry.len()) as u64));
         log.shrink(&saved.collect::<Vec<_>>());
         if over.is_some() {
-            // The next checkpoint is due, because it has the sizes by which retention decides.
+            // Force a checkpoint, because retention depends on the sizes that it records.
             log.grown_entries = log.grown_entries.max(self.state.settings.checkpoint_entries);
         }
         let entries = entries.into_iter().map(|(index, _, entry)| (index, entry)).collect();
@@ -148,8 +148,8 @@ impl Replica {
         if let Role::Leader(leader) = &self.role { leader.settled(&self.state) } else { 0 }
     }
 
-    /// When [`Self::seal`] has to be called even if nothing happens and no tick is due: the next
-    /// entry has gathered long enough then (§4.1).
+    /// The deadline for sealing the next entry (§4.1). [`Self::seal`] must be called then, even if no event or tick
+    /// occurs.
     #[must_use]
     pub fn due(&self) -> Option<Moment> {
         match &self.role {
@@ -158,7 +158,7 @@ impl Replica {
         }
     }
 
-    /// Gives back memory that only a busy replica needs. Nothing else changes.
+    /// Frees buffer capacity that only a busy replica needs.
     pub fn rest(&mut self) {
         self.state.log.rest();
         self.state.disk.rest();
@@ -175,7 +175,7 @@ impl Replica {
             return;
         }
         self.learn(assignment.epoch, out);
-        // §4.3: in-sync set, eligible set, minimum and replicas are adopted all at once.
+        // §4.3: the in-sync set, eligible set, minimum and replicas are adopted atomically.
         let before = self.state.assignment.replace(Arc::clone(&assignment));
         if assignment.epoch == assignment.unclean && assignment.leader == Some(self.state.me) {
             self.state.damaged.give_up(self.state.log.last().index);
@@ -199,7 +199,7 @@ impl Replica {
         match &mut self.role {
             Role::Leader(leader) if leading => leader.on_assigned(&mut self.state, now, out),
             Role::Leader(_) => self.step_down(out),
-            // §4.0: a process never leads an epoch again, nor one that is already surpassed.
+            // §4.0: a process never leads the same epoch twice, and never leads a superseded epoch.
             Role::Mirror(mirror) => {
                 mirror.contest(&self.state, out);
                 let again = assignment.epoch <= self.state.led && !mutation::on(Mutation::LeadAgain);
@@ -277,7 +277,7 @@ impl Replica {
             self.role = Role::Mirror(Mirror::default());
         }
         self.learn(epoch, out);
-        // Only the leader that the applied catalog names for this epoch is obeyed.
+        // Accept only the leader that the applied catalog names for this epoch.
         let assignment = self.state.assignment.as_deref();
         if assignment.is_some_and(|assignment| assignment.epoch == epoch && assignment.leader != Some(from)) {
             return;
@@ -294,8 +294,8 @@ impl Replica {
         take(mirror, &mut self.state, out);
     }
 
-    /// §5.2 †: a mirror has committed entries from this index on, and this leader lacks them. Its copy is lost, unless
-    /// it has committed other entries in their place.
+    /// Handles a mirror's proof that this leader lacks committed entries from this index on (§5.2 †). The leader's
+    /// replica is lost, unless it has committed other entries in their place.
     fn on_missing(&mut self, now: Moment, from: Index, out: &mut Vec<Action>) {
         if self.state.committed().index < from {
             self.state.damaged.lose(from);
@@ -304,7 +304,7 @@ impl Replica {
         }
     }
 
-    /// A higher epoch ends the lower one (§5.1).
+    /// Adopts a higher epoch, and steps down if this replica leads (§5.1).
     fn learn(&mut self, epoch: Epoch, out: &mut Vec<Action>) {
         if epoch > self.state.known {
             self.state.known = epoch;
@@ -322,15 +322,15 @@ impl Replica {
         }
     }
 
-    /// §4.6: it gives up this epoch permanently and asks the catalog for an election.
+    /// Gives up this epoch permanently, and asks the catalog for an election (§4.6).
     fn resign(&mut self, now: Moment, out: &mut Vec<Action>) {
         self.step_down(out);
         self.resigned = Some(now);
         out.push(Action::Resign);
     }
 
-    /// Offers its log while nobody leads and only an unclean election can help (§6.3). It has left
-    /// every earlier epoch by then, so its log no longer changes.
+    /// Whether to offer this log for an unclean election, because the queue has no leader and no other election is
+    /// possible (§6.3). The replica has left every earlier epoch by then, so its log no longer changes.
     fn wants_to_offer(&self) -> bool {
         self.state.assignment.as_deref().is_some_and(|assignment| {
             let me = self.state.me;
@@ -355,9 +355,8 @@ impl Replica {
         }
         if let Some(to) = self.state.assignment.clone() {
             self.offered = Some(now);
-            // A trailing copy is a prefix of the leader's log, so nothing in it is missing there.
-            // Of any other copy only applied entries are known to be in that log, and not even
-            // these after an unclean election that this log does not contain.
+            // A trailing replica's log is a prefix of the leader's. In any other replica, only applied entries are
+            // known to be in the leader's log, and not even those if the replica has missed an unclean election.
             let kept = if to.trailing.contains(&self.state.me.member()) {
                 self.state.log.next_offset()
             } else if self.state.log.last_unclean().epoch >= to.unclean {
@@ -384,8 +383,7 @@ impl Replica {
         }
     }
 
-    /// §5.4: an entry cannot be read. Until another replica has sent it again, this one does not
-    /// lead.
+    /// Handles an unreadable entry (§5.4). This replica does not lead until a peer has supplied the entry.
     fn on_damage(&mut self, now: Moment, index: Index, out: &mut Vec<Action>) {
         if self.state.find_damage(index) && !mutation::on(Mutation::VouchForDamaged) {
             if self.is_leading() {

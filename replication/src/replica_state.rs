@@ -1,5 +1,4 @@
-//! What a replica has in either role: its log, queue state and disk, and what it knows about epochs
-//! and the catalog.
+//! The state that a replica has in both roles: its log, queue state, pending writes, epochs and assignment.
 
 use std::sync::Arc;
 
@@ -19,10 +18,10 @@ use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
 use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
-/// An idle queue takes its checkpoint after this fraction (1/32) of the usual bytes or entries. Each
-/// leaves a range tombstone in the store, so a slow queue must not take one for every message.
+/// An idle queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint leaves a
+/// range tombstone in the store, so a slow queue must not take one per message.
 const AHEAD: u64 = 32;
-/// Each time that the state grows by this many bytes, the distance between checkpoints grows by the usual one.
+/// The checkpoint interval grows by its base value for every this many bytes of queue state.
 const CHECKPOINT_SCALE: u64 = 1 << 20;
 
 /// One replica's copy of the queue.
@@ -35,7 +34,7 @@ pub(crate) struct ReplicaState {
     pub(crate) format_3: bool,
     /// The wall clock at the time of the current event.
     pub(crate) wall: u64,
-    /// The highest epoch that this replica has heard of (§5.1).
+    /// The highest epoch that this replica has seen (§5.1).
     pub(crate) known: Epoch,
     /// The epoch last written to the store.
     stored_epoch: Epoch,
@@ -43,17 +42,17 @@ pub(crate) struct ReplicaState {
     /// (§4.0).
     pub(crate) led: Epoch,
     pub(crate) assignment: Option<Arc<Assignment>>,
-    /// The highest version that a leader has told this copy (§6.6).
+    /// The highest catalog version received from a leader (§6.6).
     pub(crate) told: Version,
-    /// Whether this process has had all committed entries at some time. Until then, only its disk vouches for the log
-    /// (§5.2).
+    /// Whether this process has had all committed entries at some time. Until then, the log is only as reliable as its
+    /// disk (§5.2).
     pub(crate) is_proven: bool,
     pub(crate) log: Log,
     pub(crate) queue_state: QueueState,
     pub(crate) disk: Disk,
     pub(crate) compaction: Compaction,
     pub(crate) damaged: Damaged,
-    /// What counts as durable here (§5.7).
+    /// The definition of "durable" that is in effect (§5.7).
     durability: Durability,
     /// The process named in the last [`Write::Received`].
     received: Option<Boot>,
@@ -87,25 +86,25 @@ impl ReplicaState {
         }
     }
 
-    /// Whether a write counts as durable as soon as the store has taken it (§5.7).
+    /// Whether a write counts as durable as soon as the store has accepted it (§5.7).
     pub(crate) fn counts_received(&self) -> bool {
         match self.durability {
             Durability::Fsync => false,
-            // †: only once a later process would know of it.
+            // †: only once the marker is on disk, so that a later process can detect the loss.
             Durability::Memory => self.disk.has(self.received_by),
             Durability::Transient => true,
         }
     }
 
-    /// Whether the leader counts what a mirror has received, on its disk or not (§5.7 †).
+    /// Whether the leader accepts reports of entries that a mirror has received but not synced (§5.7 †).
     pub(crate) fn takes_received(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.durability != Durability::Fsync)
             || mutation::on(Mutation::CountReceived)
     }
 
-    /// Adopts what counts as durable from the assignment. After a change nothing counts until a
-    /// write that records the change is on disk, and with it everything before (§5.7 †). A copy
-    /// that may have lost entries keeps its earlier record.
+    /// Adopts the assignment's durability. After a change, no entry counts as durable until the write that records the
+    /// change is on disk, and with it all earlier writes (§5.7 †). A replica that may have lost entries keeps its
+    /// earlier record.
     pub(crate) fn follow_durability(&mut self, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = self.assignment.as_ref().filter(|_| !self.damaged.is_lost()) else { return };
         let before = std::mem::replace(&mut self.durability, assignment.durability);
@@ -124,8 +123,8 @@ impl ReplicaState {
         }
     }
 
-    /// Entries found at the start count only after this process has synced them again (§1). The
-    /// sync of its first write does that.
+    /// Issues a first write to sync the entries found at startup, which count as durable only after this process has
+    /// synced them (§1).
     pub(crate) fn vouch_again(&mut self, now: Moment, out: &mut Vec<Action>) {
         if self.disk.is_untouched() && self.log.last().index > Index(0) {
             if mutation::on(Mutation::TrustFoundLog) {
@@ -135,7 +134,7 @@ impl ReplicaState {
         }
     }
 
-    /// Hands a write to the store. The log already has its new end.
+    /// Passes a write to the store. The log must already reflect the write.
     pub(crate) fn write(&mut self, now: Moment, write: Write, out: &mut Vec<Action>) {
         self.disk.issue(now, self.log.last().index);
         out.push(Action::Write(write));
@@ -176,7 +175,7 @@ impl ReplicaState {
         }
     }
 
-    /// Replaces the copy by a checkpoint at its base (§5.3).
+    /// Replaces the replica's data with a checkpoint at the base of the leader's log (§5.3).
     pub(crate) fn install(
         &mut self,
         now: Moment,
@@ -225,7 +224,7 @@ impl ReplicaState {
         applied <= self.disk.durable() && applied > self.log.base().index
     }
 
-    /// Whether the queue is empty, and its log long enough for a checkpoint ahead of time.
+    /// Whether the queue is empty, and its log long enough for an early checkpoint.
     pub(crate) fn has_settled_log(&self) -> bool {
         let entries = self.queue_state.applied().index.0.saturating_sub(self.log.base().index.0);
         self.queue_state.live().is_empty()
@@ -252,7 +251,7 @@ impl ReplicaState {
         self.compaction.consider(&self.log, &self.queue_state, self.disk.issued(), self.settings.compaction_bytes);
     }
 
-    /// Whether a checkpoint would release a damaged entry, which nobody needs then (§5.4).
+    /// Whether a checkpoint would release a damaged entry, which then needs no repair (§5.4).
     fn releases_damage(&self) -> bool {
         self.damaged.first().is_some_and(|damaged| {
             let applied = self.queue_state.applied().index;
@@ -265,8 +264,7 @@ impl ReplicaState {
         })
     }
 
-    /// Whether a compaction pass is under way, or may begin once a checkpoint has been taken. Both
-    /// need ticks.
+    /// Whether a compaction pass is in progress, or may start after the next checkpoint. Both need ticks.
     pub(crate) fn is_compacting(&self) -> bool {
         self.compaction.is_busy()
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)

@@ -1,6 +1,5 @@
-//! Messages that are *reserved* for another site (§4.9). Only links of that site may get them,
-//! until it settles them or gives them back. Reservations are derived from the log and part of the
-//! queue state.
+//! Messages that are *reserved* for another site (§4.9). Only links of that site may receive them, until the site
+//! settles or returns them. Reservations are derived from the log, and are part of the queue state.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,7 @@ use crate::codec::{Malformed, Reader, Writer};
 pub struct Reservation {
     /// The number.
     pub number: u64,
-    /// The lowest number that the site has not settled. Nothing below it will be handed out again.
+    /// The lowest number that the site has not settled. No lower number will be delivered again.
     pub floor: u64,
 }
 
@@ -23,8 +22,7 @@ pub struct Reservation {
 pub struct Reserved {
     /// By offset: the site and the number.
     of: BTreeMap<u64, (Bytes, u64)>,
-    /// By site: its reservation numbers, each with the offset. There are only as many as its links
-    /// had room for.
+    /// By site: its reservation numbers, each with the offset. The prefetch of the site's links bounds their number.
     sites: BTreeMap<Bytes, BTreeMap<u64, u64>>,
 }
 

@@ -14,7 +14,7 @@ use crate::ranges::{self, RangeSet};
 use crate::step::Proposal;
 use crate::types::{Offset, Position};
 
-/// The most message states or keys in one record of the log.
+/// The maximum number of message states or keys in one log record.
 const PER_RECORD: usize = 1_024;
 
 /// The state of a queue at one moment.

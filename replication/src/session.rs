@@ -1,6 +1,5 @@
-//! The session table, by which a queue recognizes publishes that are sent again (§4.8). For each
-//! session it has the floor and the exact set of sequences taken at or above it. The publisher
-//! sends nothing below the floor again.
+//! The session table, with which a queue detects resent publishes (§4.8). For each session it holds the floor, and the
+//! exact set of accepted sequences at or above the floor. A publisher never resends a sequence below its floor.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,11 +12,11 @@ use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::ranges::{self, RangeSet};
 use crate::types::{QueueId, Session};
 
-/// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps
-/// as long as older ones are still on their way.
+/// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps while older messages
+/// are still in flight.
 const MOST_FRAGMENTS: usize = 1 << 16;
 
-/// What was published in one session.
+/// The accepted and refused sequences of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Taken {
     floor: u64,
@@ -26,27 +25,27 @@ pub struct Taken {
     refused: u64,
 }
 
-/// What is known of one sequence.
+/// The status of one sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sequence {
-    /// It is in the set: confirmed once its record is committed.
+    /// Accepted. It is confirmed once its record is committed.
     Taken,
-    /// Below the highest and not in the set: it was refused.
+    /// Refused: it is at most the highest sequence, and not in the set.
     Refused,
-    /// Below the floor: nobody waits for an answer.
+    /// Below the floor: the publisher no longer waits for a reply.
     Settled,
-    /// Above the highest: not seen yet.
+    /// Not seen yet: it is above the highest sequence.
     New,
 }
 
 impl Taken {
-    /// The highest sequence that was taken, refused, or is below the floor.
+    /// The highest sequence that was accepted, was refused, or is below the floor.
     #[must_use]
     pub fn highest(&self) -> u64 {
         self.taken.last().unwrap_or(0).max(self.floor.saturating_sub(1)).max(self.refused)
     }
 
-    /// What is known of this sequence.
+    /// The status of this sequence.
     #[must_use]
     pub fn look_up(&self, sequence: u64) -> Sequence {
         if sequence < self.floor {
@@ -60,7 +59,7 @@ impl Taken {
         }
     }
 
-    /// The sequences that were taken, as ascending ranges. What is below the floor counts as taken.
+    /// The accepted sequences, as ascending ranges. Sequences below the floor count as accepted.
     pub fn taken(&self) -> impl Iterator<Item = Range<u64>> {
         std::iter::once(0..self.floor).filter(|below| !below.is_empty()).chain(self.taken.iter())
     }
@@ -73,7 +72,7 @@ impl Taken {
     }
 }
 
-/// The sessions of a queue, and the queues of other sites from which links bring messages.
+/// The sessions of a queue, and its origins: the queues of other sites from which links deliver messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionTable {
     sessions: BTreeMap<Session, Taken>,
@@ -81,25 +80,24 @@ pub struct SessionTable {
 }
 
 impl SessionTable {
-    /// What was published in this session, if anything is remembered.
+    /// The sequences of this session, if it is known.
     #[must_use]
     pub fn get(&self, session: &Session) -> Option<&Taken> {
         self.sessions.get(session)
     }
 
-    /// What was brought here from this queue, if anything is remembered.
+    /// The sequences received from this origin, if it is known.
     #[must_use]
     pub fn origin(&self, queue: &RemoteQueue) -> Option<&Taken> {
         self.origins.get(queue)
     }
 
-    /// The queues from which something was brought here, ascending.
+    /// The origins, in ascending order.
     pub fn origins(&self) -> impl Iterator<Item = &RemoteQueue> {
         self.origins.keys()
     }
 
-    /// Earlier queues of the same name at the same site. They were deleted there, so nothing more
-    /// comes from them.
+    /// Earlier origins with the same name and site. Those queues were deleted, so they send no more messages.
     pub fn outdated(&self, queue: &RemoteQueue) -> impl Iterator<Item = &RemoteQueue> {
         // Partitions with other numbers are separate sources.
         let first = RemoteQueue { queue: QueueId(0).with_partition(QueueId(queue.queue).partition()).0, ..*queue };
@@ -123,21 +121,21 @@ impl SessionTable {
         self.enter(session, floor).take_runs(runs);
     }
 
-    /// The same as `enter` for a queue of another site.
+    /// Like `enter`, for an origin.
     pub(crate) fn enter_origin(&mut self, queue: RemoteQueue, floor: u64) -> &mut Taken {
         let taken = self.origins.entry(queue).or_default();
         taken.raise_floor(floor);
         taken
     }
 
-    /// Applies a record of messages that a link has brought. This is idempotent too.
+    /// Applies a record of messages that arrived over a link. This is idempotent.
     pub(crate) fn arrived(&mut self, queue: RemoteQueue, floor: u64, runs: &[(u64, u64)]) {
         let taken = self.enter_origin(queue, floor);
         taken.take_runs(runs);
         taken.bound();
     }
 
-    /// Applies a record of refusals. This is idempotent too.
+    /// Applies a record of refusals. This is idempotent.
     pub(crate) fn refuse(&mut self, session: Session, floor: u64, runs: &[(u64, u64)]) {
         let taken = self.enter(session, floor);
         for &(_, last) in runs {
@@ -186,8 +184,8 @@ impl Taken {
         self.refused = self.refused.max(sequence);
     }
 
-    /// Bounds the set, since gaps may stay open forever. The oldest range is forgotten, so a
-    /// message in it that is sent yet again counts as new.
+    /// Bounds the set, because gaps may never close. The oldest range is dropped, so a message in it counts as new if
+    /// it is resent.
     fn bound(&mut self) {
         while self.taken.fragments() > MOST_FRAGMENTS {
             let Some(oldest) = self.taken.iter().next() else { return };

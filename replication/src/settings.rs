@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 pub struct Settings {
     /// The send window: how many bytes may be in flight to one mirror.
     pub window_bytes: usize,
-    /// The smaller send window of an out-of-sync mirror for committed entries. It is exceeded if
-    /// the mirror would otherwise gain too little on new entries (§5.3).
+    /// The smaller send window for committed entries to an out-of-sync mirror. It is exceeded if the mirror would
+    /// otherwise catch up too slowly (§5.3).
     pub catch_up_bytes: usize,
     /// How many entries an out-of-sync mirror is sent for every 100 new ones. This must be above
     /// 100, or the mirror would never be in sync.
@@ -32,23 +32,22 @@ pub struct Settings {
     /// A mirror leaves the in-sync set if the oldest entry that it has not reported durable is
     /// older than this (§4.4).
     pub mirror_timeout: u64,
-    /// The same timeout while the link to the mirror is known to be broken.
+    /// Replaces `mirror_timeout` while the link to the mirror is known to be down.
     pub link_timeout: u64,
     /// A leader resigns if one of its own writes takes longer than this (§4.6).
     pub disk_stall_timeout: u64,
-    /// How often a proposal or a resignation is repeated until the applied catalog answers it
-    /// (§4.3).
+    /// The retry interval for a proposal or resignation that the applied catalog does not reflect yet (§4.3).
     pub proposal_retry: u64,
-    /// How long the leader waits for a mirror's answer before it asks again.
+    /// How long the leader waits for a mirror's reply before it retries.
     pub resend: u64,
-    /// How long the log is kept for a mirror that was sent a checkpoint (§5.3). Also how long a
-    /// replica waits for a damaged entry before its copy is made anew (§5.4).
+    /// How long the log is retained for a mirror that was sent a checkpoint (§5.3). Also how long a replica waits for
+    /// the repair of an entry before it is rebuilt (§5.4).
     pub catch_up_timeout: u64,
     /// How many bytes of log may follow a checkpoint before the next one is taken, which also
     /// releases entries. This is well below the size of the store's memtable, so the messages of a
     /// short queue are deleted before they are flushed to a table file.
     pub checkpoint_bytes: u64,
-    /// The same limit in entries.
+    /// Like `checkpoint_bytes`, in entries.
     pub checkpoint_entries: u64,
     /// The smallest part of the log, in bytes, that is worth compacting. At most a quarter of it
     /// may be live messages (§3).

@@ -1,16 +1,15 @@
-//! The inputs and outputs of a replica. Its driver has these duties:
+//! The inputs and outputs of a replica. Its driver must:
 //!
 //! 1. Pass all events of a replica from one place, in order.
-//! 2. Carry out the actions of a step in order. `Write`s must reach the store in the order given,
-//!    and `Event::Persisted` must come back in the same order.
-//! 3. Send `Event::Persisted` only after the store has fsynced. If
-//!    [`crate::Replica::counts_received`] is true when the write is handed out, it is enough that
-//!    the store has taken the write. If a write fails, end the process: a failed fsync is never
-//!    retried (§1).
-//! 4. Answer every `Read` with `Event::LogRead`. The answer may be short or empty.
-//! 5. Pass on assignments by `Event::Assigned` only, in the order of the catalog.
-//! 6. Call [`crate::Replica::seal`] at the end of each turn, and run a turn at the moment that
-//!    [`crate::Replica::due`] returns.
+//! 2. Perform the actions of a step in order. `Write`s must reach the store in that order, and `Event::Persisted` must
+//!    be reported in the same order.
+//! 3. Send `Event::Persisted` only after the store has fsynced. If [`crate::Replica::counts_received`] is true when the
+//!    write is issued, it is enough that the store has accepted the write. If a write fails, the process must exit: a
+//!    failed fsync is never retried (§1).
+//! 4. Answer every `Read` with `Event::LogRead`. The result may be short or empty.
+//! 5. Pass assignments only as `Event::Assigned`, in catalog order.
+//! 6. Call [`crate::Replica::seal`] at the end of each turn, and run a turn at the time that [`crate::Replica::due`]
+//!    returns.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -36,8 +35,8 @@ pub enum Event {
         /// The message.
         message: MirrorMessage,
     },
-    /// A link to a peer's process came up. Messages sent before may have been lost. Only a leader
-    /// uses this event; it takes a link for up until told otherwise.
+    /// A link to a peer's process came up. Messages sent earlier may have been lost. Only a leader uses this event; it
+    /// assumes that a link is up until `LinkDown`.
     LinkUp(Process),
     /// The link to a node broke. This comes before the next `LinkUp` of that node.
     LinkDown(NodeId),
@@ -58,26 +57,24 @@ pub enum Event {
     Damaged(Index),
     /// Time has passed. Ticks come at least every 100 ms.
     Tick,
-    /// Nothing has happened for a while. The driver need not say so; it lets an empty queue release
-    /// its log (§3).
+    /// The replica has been idle for a while. This optional event lets an empty queue release its log (§3).
     Idle,
 }
 
-/// Something that the leader is asked to put into its log. `Replica::seal` turns the proposals of a
-/// turn into one entry (§4.1).
+/// A request to add something to the leader's log. `Replica::seal` turns the proposals of a turn into one entry (§4.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Proposal {
     /// Publishes messages of one session, in order (§4.8).
     Publish {
         /// The publisher's session.
         session: Session,
-        /// The session's floor: nothing below it will be sent again.
+        /// The session's floor: no lower sequence will be resent.
         floor: u64,
         /// The sequence number that precedes the first message.
         prev: u64,
         /// Sequence numbers and messages. A batch occupies one number per message, from the given one on.
         messages: Vec<(u64, Message)>,
-        /// The terms for new messages. Without terms, all are taken.
+        /// The conditions for accepting new messages. With `None`, all are accepted.
         terms: Option<Box<Terms>>,
     },
     /// Like `Publish` without terms, for messages that are encoded already.
@@ -86,14 +83,14 @@ pub enum Proposal {
     Settle {
         /// Ascending.
         offsets: Vec<Offset>,
-        /// Why.
+        /// The reason.
         reason: SettleReason,
     },
     /// Settles whole ranges of offsets, however many messages they hold.
     SettleRanges {
         /// Ascending.
         ranges: Vec<Range<u64>>,
-        /// Why.
+        /// The reason.
         reason: SettleReason,
     },
     /// Returns messages to their places in the queue.
@@ -120,10 +117,10 @@ pub enum Proposal {
     EndSession(Session),
     /// This queue of another site will send nothing more.
     EndOrigin(RemoteQueue),
-    /// The next message gets at least this offset. Nothing of it is in the log before that message is.
+    /// The next message gets at least this offset. The gap is not recorded in the log until that message is.
     SkipTo(Offset),
-    /// Raises the numbers by which other sites recognize messages to values that grow with the time (§4.8). A cluster that
-    /// was restored from a copy of its disks then reuses none of them. It is proposed when an epoch begins.
+    /// Raises the numbers by which other sites deduplicate messages to values derived from the time (§4.8), so that a
+    /// cluster that is restored from disk snapshots reuses none of them. It is proposed when an epoch begins.
     NumberByTime {
         /// Whether offsets are raised too, and not only the numbers of reservations.
         offsets: bool,
@@ -132,7 +129,7 @@ pub enum Proposal {
     Note(Note),
     /// Sets the expiry times of deduplication keys that were copied from another queue, and removes expired keys.
     Keys {
-        /// Each key, and until when it holds (milliseconds since 1970).
+        /// Each key with its expiry time, in milliseconds since 1970.
         keys: Vec<(Key, u64)>,
         /// The maximum number of keys that the queue remembers.
         most: u32,
@@ -147,7 +144,7 @@ pub enum Proposal {
 pub struct PublishedBlock {
     /// The publisher's session.
     pub session: Session,
-    /// The session's floor: nothing below it will be sent again.
+    /// The session's floor: no lower sequence will be resent.
     pub floor: u64,
     /// The sequence number that precedes the first message.
     pub prev: u64,
@@ -157,8 +154,7 @@ pub struct PublishedBlock {
     pub block: warren_message::block::Block,
 }
 
-/// How a queue with limits or deduplication treats new messages (§4.8). The terms do not apply to
-/// publishes that are sent again.
+/// The limits and deduplication rules for new messages (§4.8). They do not apply to resent publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
     /// How many messages, and how many bytes of bodies, the queue has room for. Further messages
@@ -166,11 +162,10 @@ pub struct Terms {
     pub room: Option<(u64, u64)>,
     /// Whether refused messages are kept in order to be dead-lettered.
     pub keep: bool,
-    /// For each message its deduplication keys, and for how long (ms) each keeps out others with
-    /// the same key. Empty without deduplication.
+    /// For each message, its deduplication keys with their windows in milliseconds. Empty without deduplication.
     pub keys: Vec<Vec<(Key, u64)>>,
-    /// If set, a message's first key ignores its time. It counts while it is uncommitted or in this set, which has the
-    /// keys of the messages in the queue.
+    /// The keys of the messages that are in the queue. If set, a message's first key ignores its window: it marks a
+    /// duplicate while it is uncommitted or in this set.
     pub queued: Option<BTreeSet<Key>>,
     /// The maximum number of keys that the queue remembers.
     pub most_keys: u32,
@@ -200,8 +195,8 @@ pub enum Action {
         /// The message.
         message: MirrorMessage,
     },
-    /// Read this replica's log. If the reader is this node itself, the read is for compaction and
-    /// may wait for everything else (§3). Otherwise it is for another replica.
+    /// Read this replica's log. If the reader is this node, the read is for compaction and may have the lowest priority
+    /// (§3). Otherwise it is for another replica.
     Read {
         /// The node for which the log is read.
         reader: NodeId,
@@ -220,9 +215,9 @@ pub enum Action {
         /// The complete trailing set wanted.
         trailing: BTreeSet<Member>,
     },
-    /// Tell the catalog where this replica's log ends, so that the replica can be elected although
-    /// it may lack committed entries (§6.3). This happens only while nobody leads. Repeated until
-    /// the applied catalog shows it.
+    /// Report the end of this replica's log to the catalog, so that the replica can be elected although it may lack
+    /// committed entries (§6.3). Issued only while the queue has no leader, and repeated until the applied catalog
+    /// shows it.
     Offer {
         /// The assignment that leaves the queue without a leader.
         to: Arc<Assignment>,
@@ -237,7 +232,7 @@ pub enum Action {
     /// Leader only: an entry is committed. Entries come in log order, each exactly once per epoch.
     /// The queue state already includes the entry.
     Committed(Committed),
-    /// Leader only: these publishes were sent again and can be answered immediately (§4.8).
+    /// Leader only: these publishes were resent, and can be answered immediately (§4.8).
     Repeated {
         /// The publisher's session.
         session: Session,
@@ -246,28 +241,28 @@ pub enum Action {
         /// Sequences that were refused, as inclusive ranges.
         refused: Vec<(u64, u64)>,
     },
-    /// Leader only: a publish is missing, so the publisher has to send again from there.
+    /// Leader only: a publish is missing, so the publisher must resend from that sequence on.
     Again {
         /// The publisher's session.
         session: Session,
-        /// The first sequence to send again.
+        /// The first sequence to resend.
         from: u64,
     },
-    /// Tell the catalog that this process cannot read all of its copy, or that it can again (§5.4).
-    /// Repeated until the applied catalog shows it.
+    /// Report to the catalog that this replica is damaged, or has been repaired (§5.4). Repeated until the applied
+    /// catalog shows it.
     Damaged(Option<Damage>),
-    /// Ask for another leader, because the disk stalls or has damaged an entry (§4.6, §5.4). This
-    /// process no longer leads. Repeated until a higher epoch is known.
+    /// Ask for another leader, because the disk has stalled or an entry is damaged (§4.6, §5.4). This process no longer
+    /// leads. Repeated until a higher epoch is known.
     Resign,
     /// Ask the catalog to elect this replica instead of the leader in this assignment, whose disk may have lost entries
     /// that are here (§5.2). Repeated while the conflict lasts.
     Contest(Arc<Assignment>),
     /// The leader lacks this replica's entries from this index on, and no unclean election explains it (§5.2). The
-    /// operator must learn of this.
+    /// driver must report this to the operator.
     Conflict(Index, Conflict),
 }
 
-/// How a conflict that the protocol does not explain has ended (§5.2).
+/// The outcome of a conflict that the protocol does not explain (§5.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Conflict {
     /// The entries are committed, so the leader's disk has lost data. This replica keeps them.
@@ -305,9 +300,8 @@ pub struct Committed {
     /// The messages returned by this entry, with their delivery counts. Ignored returns are left
     /// out.
     pub returned: Vec<(Offset, u32)>,
-    /// Settles and returns that changed nothing, because the offset was not live or the count was
-    /// stale. The proposer must be told of them too. The ranges may contain any number of offsets
-    /// that never existed.
+    /// Settles and returns that had no effect, because the offset was not live or the count was stale. They must be
+    /// reported to the proposer too. The ranges may contain any number of offsets that never existed.
     pub ignored: Vec<Range<u64>>,
     /// The messages reserved by this entry: sites with offsets. Ignored reservations are left out.
     pub reserved: Vec<(Bytes, Vec<u64>)>,
@@ -331,21 +325,21 @@ pub enum Write {
     Truncate {
         /// The first index to drop.
         from: Index,
-        /// Whether some of these entries may have been confirmed before an unclean election. They
-        /// are then put aside for the operator (§5.2).
+        /// Whether some of these entries may have been confirmed before an unclean election. They are then set aside
+        /// for the operator (§5.2).
         aside: bool,
     },
     /// Drop the whole log and store this checkpoint (§5.3).
     Install {
         /// The encoded checkpoint, after which the log continues.
         checkpoint: Bytes,
-        /// The entries from this index on are put aside for the operator (§5.2).
+        /// The entries from this index on are set aside for the operator (§5.2).
         aside: Option<Index>,
     },
     /// Store the durable epoch (§5.1).
     Epoch(crate::types::Epoch),
-    /// Store which process vouches for everything that it has received, on disk or not (§5.7). With
-    /// `None` the copy vouches only for what is on disk.
+    /// Store the process that reports entries as durable on receipt, before they are synced (§5.7). With `None`, the
+    /// replica reports only synced entries.
     Received(Option<Boot>),
     /// Replace stored entries by equivalent ones: by compacted entries, without the bodies of
     /// settled messages (§3), or by intact entries instead of damaged ones (§5.4).

@@ -1,5 +1,5 @@
-//! Measures how much of the log the trailing mirrors lack, and so how far commits may run ahead of
-//! each of them under `max-lag` (§4.2).
+//! Measures how much of the log each trailing mirror lacks, and so how far `max-lag` lets commits run ahead of it
+//! (§4.2).
 
 use std::collections::VecDeque;
 
@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Index, Lag, Moment};
 
-/// The maximum number of entries recorded. Commits wait for mirrors that are further behind,
-/// whatever `max-lag` says.
+/// The maximum number of entries recorded. Commits wait for mirrors that are further behind, regardless of `max-lag`.
 const STEPS: usize = 1 << 16;
 
 /// One entry, with the totals up to its end.
@@ -54,7 +53,7 @@ impl Trail {
         }
     }
 
-    /// Drops steps while no mirror trails: those that a mirror may not lack within `max` anyway.
+    /// Drops the steps that are more than `max` behind the commit index. Used while no mirror is trailing.
     pub(crate) fn keep_within(&mut self, commit: Index, max: &Lag) {
         while self.first <= commit && !self.steps.is_empty() && self.reach(self.first.before(), max) < commit {
             self.forget(self.first);
@@ -69,8 +68,8 @@ impl Trail {
         }
     }
 
-    /// The highest index that may be committed while a mirror has this durable index. If the leader
-    /// is lost, no more than `max` is lost with it.
+    /// The highest index that may be committed while a mirror has this durable index, so that losing the leader loses
+    /// at most `max`.
     pub(crate) fn reach(&self, durable: Index, max: &Lag) -> Index {
         let Some((messages, bytes)) = self.at(durable) else { return durable };
         let skip = usize::try_from(durable.0 + 1 - self.first.0).unwrap_or(usize::MAX);

@@ -1,5 +1,4 @@
-//! The terms of the protocol as types (§1): nodes and their processes, positions in a log, and what
-//! the catalog says about a queue.
+//! The protocol's basic types (§1): nodes and their processes, log positions, and a queue's assignment in the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,7 +18,7 @@ macro_rules! number {
                 Self(self.0 + 1)
             }
 
-            /// The number before this one; of 0 it is 0.
+            /// The previous number, saturating at 0.
             #[must_use]
             pub const fn before(self) -> Self {
                 Self(self.0.saturating_sub(1))
@@ -44,7 +43,7 @@ number!(
     NodeId
 );
 number!(
-    /// A node's disk identity, drawn when its data directory is made (§1).
+    /// A node's disk identity, chosen at random when its data directory is created (§1).
     Incarnation
 );
 number!(
@@ -130,7 +129,7 @@ pub struct Process {
     pub node: NodeId,
     /// Its disk.
     pub incarnation: Incarnation,
-    /// This run of it.
+    /// The run of the process.
     pub boot: Boot,
 }
 
@@ -142,8 +141,8 @@ impl Process {
     }
 }
 
-/// How much confirmed data a trailing replica lacks, or may lack. As a limit, the first bound that
-/// is reached counts (§4.2).
+/// The amount of confirmed data that a trailing replica lacks, or may lack. As a limit, it applies as soon as any of
+/// its bounds is reached (§4.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lag {
     /// Messages.
@@ -170,7 +169,7 @@ impl Lag {
     }
 }
 
-/// A duration in milliseconds, formatted for people.
+/// A duration in milliseconds, formatted for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub u64);
 
@@ -202,26 +201,25 @@ pub struct LogEnd {
     pub last: Position,
     /// Below this offset, no message of the queue is missing in this log. 0 if nothing is known.
     pub kept: Offset,
-    /// The offset that this replica would give to its next message. No other log has given out this
-    /// offset or a higher one.
+    /// The offset that this replica would assign to its next message. No other log has assigned this offset or a higher
+    /// one.
     pub next: Offset,
 }
 
-/// What a process reports about its copy of a queue if it cannot read all of it (§5.4).
+/// A process's report that it cannot read all of its replica (§5.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Damage {
-    /// The first entry that it cannot read. 0 means that it has nothing to lead with.
+    /// The first unreadable entry. 0 means that the replica is unusable as a leader.
     pub entry: Index,
-    /// Whether the copy is lost from there on: it is not known which entries it had acknowledged,
-    /// so it no longer counts. If false, only entries are missing that other replicas can give
-    /// back.
+    /// Whether the replica is lost from that entry on: it is unknown which entries it had acknowledged, so it must
+    /// leave the in-sync, eligible and trailing sets. If false, other replicas can supply the missing entries.
     pub lost: bool,
-    /// Whether it is lost because an earlier process had acknowledged entries on receipt and ended
-    /// before all were on disk (§5.7). What is left can be read.
+    /// Whether it is lost because an earlier process acknowledged entries on receipt, and crashed before syncing them
+    /// all (§5.7). The remaining entries are readable.
     pub unsynced: bool,
 }
 
-/// What counts as durable for a queue (§1).
+/// The condition under which a queue's data counts as durable (§1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Durability {
@@ -230,13 +228,11 @@ pub enum Durability {
     Fsync,
     /// Received, and not lost by this process. The fsync follows later.
     Memory,
-    /// The same, for a queue that ends with the process. No later process needs to know what was
-    /// lost.
+    /// Like `Memory`, for a queue that does not outlive the process. No later process needs to detect a loss.
     Transient,
 }
 
-/// What the applied catalog says about a queue's replication (§1). It is adopted as a whole, never
-/// field by field (§4.3).
+/// A queue's replication state in the applied catalog (§1). It is adopted atomically, never field by field (§4.3).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Assignment {
     /// The epoch.
@@ -253,12 +249,11 @@ pub struct Assignment {
     pub eligible: BTreeSet<Member>,
     /// How many in-sync members the catalog must show before anything commits.
     pub min_in_sync: u32,
-    /// What its replicas report as durable, and so what a confirm means.
+    /// The condition under which replicas report entries as durable, which defines the meaning of a confirm.
     pub durability: Durability,
     /// The leader of the previous epoch, whose lease may have to expire first (§6.7).
     pub predecessor: Option<Process>,
-    /// Whether the predecessor gave up its lease for the queue, so that nobody has to wait for it
-    /// (§6.5).
+    /// Whether the predecessor released its lease for the queue, so that the new leader need not wait for it (§6.5).
     pub predecessor_released: bool,
     /// How far commits may run ahead of trailing members. With `None` they may not, and no new
     /// member trails.
@@ -271,11 +266,10 @@ pub struct Assignment {
     /// The last epoch whose leader may have lacked committed entries (§6.3), or 0. The first leader
     /// from that epoch on marks this in the log.
     pub unclean: Epoch,
-    /// Set under manual synchronization, where a new copy needs an operator's permission (§5.3). It
-    /// holds the members that have this permission. With `None`, no member needs one.
+    /// With manual synchronization, the members whose rebuild an operator has allowed (§5.3). With `None`, rebuilds are
+    /// automatic.
     pub manual: Option<BTreeSet<Member>>,
-    /// While nobody leads: the replicas that could lead but may lack committed entries, and where
-    /// the log of each ends.
+    /// While the queue has no leader: the candidates that may lack committed entries, each with the end of its log.
     pub offers: BTreeMap<Process, LogEnd>,
     /// The processes whose copy is damaged. They are not elected (§5.4).
     pub damaged: BTreeMap<Process, Damage>,
@@ -307,7 +301,7 @@ impl Assignment {
         self.replicas.contains(&member.node) || self.may_lead(&member)
     }
 
-    /// The damage of the queue's replicas. A node also reports that of a copy which it only retains (§6.6).
+    /// The damage of the queue's replicas, excluding copies that a node only retains after a move (§6.6).
     pub fn damaged_replicas(&self) -> impl Iterator<Item = (&Process, &Damage)> {
         self.damaged.iter().filter(|(process, _)| self.keeps(process.member()))
     }
@@ -319,10 +313,9 @@ impl Assignment {
         !self.damaged.contains_key(process)
     }
 
-    /// Finds out whether every member that could lead ended before everything that it had
-    /// acknowledged was on disk (§5.7). If so, returns the processes that are back with the rest of
-    /// their log. Members that came back with nothing to lead with are left out, and so are those
-    /// whose disk is gone permanently.
+    /// If every member that could lead has crashed with acknowledged but unsynced entries (§5.7), returns the processes
+    /// that have restarted with the rest of their log. Members whose replica is unusable, or whose disk is permanently
+    /// gone, are omitted.
     #[must_use]
     pub fn unsynced(&self, is_gone: impl Fn(&Member) -> bool) -> Option<Vec<Process>> {
         let mut back = Vec::new();
@@ -376,11 +369,11 @@ pub struct Session {
     pub channel: u16,
     /// How many times this channel number was opened before on the connection.
     pub opened: u32,
-    /// What it publishes.
+    /// The source of its messages.
     pub kind: SessionKind,
 }
 
-/// What a session publishes.
+/// The source of a session's messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SessionKind {
     /// New messages.
@@ -432,7 +425,7 @@ impl Confirm {
     }
 }
 
-/// Logs and peers of all releases have a session's kind in bits 61 to 63 of its connection number.
+/// In the logs and peer messages of all releases, bits 61 to 63 of a connection number hold the session's kind.
 const KIND_SHIFT: u32 = 61;
 
 impl Session {

@@ -1,4 +1,4 @@
-//! Sends what this process has saved, as soon as its transaction is committed.
+//! The fast path: sends the messages that this process has saved as soon as their transactions commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use tokio::time::Instant;
 use super::{AT_ONCE, GRACE, Shared, Store};
 use crate::stop::{Stopped, until_stopped};
 
-/// How soon after saving the first look for the commit is taken, and the longest pause between two.
+/// The delay before the first poll for a commit, and the maximum delay between polls.
 const FIRST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_millis(50);
-/// The shortest time between two looks, so that a busy database is asked less often, for more. A message
-/// that comes alone does not wait.
+/// The minimum time between polls, so that a busy database gets fewer, larger queries. An isolated message is not
+/// delayed.
 const GATHER: Duration = Duration::from_millis(5);
-/// The same after a look that found so many. Each look costs two queries and a sync on every replica.
+/// The minimum time after a poll that found at least this many messages. Each poll costs two queries and a sync on
+/// every replica.
 const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
-/// Messages that are looked for together at most.
+/// The maximum number of messages that are polled together.
 const WAITING: usize = 1000;
-/// Messages that wait for their confirms at most. There are many, so that a queue without a leader
-/// does not hold up the others.
+/// The maximum number of unconfirmed messages. It is high, so that a queue without a leader does not block the others.
 const UNCONFIRMED: usize = 5000;
 
-/// Runs until the outbox stops. A transaction that takes longer than the grace period, or is rolled
-/// back, is forgotten here; the relay finds it if it is committed after all.
+/// Runs until the outbox stops. A message is dropped from the fast path if its transaction has not committed within the
+/// grace period. If it commits later, the relay sends the message.
 ///
-/// Only numbers are remembered, and what is sent is read from the table: databases give the number
-/// of a row that was never committed to another one.
+/// Only row numbers are kept in memory, and messages are read from the table, because a database may reuse the number
+/// of a row that was rolled back.
 pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Receiver<i64>, mut stopped: Stopped) {
     let mut waiting: BTreeMap<i64, Instant> = BTreeMap::new();
     let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(UNCONFIRMED)));
@@ -72,7 +72,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
         if committed.is_empty() {
             continue;
         }
-        // After a full batch more is waiting.
+        // After a full batch, more rows are waiting.
         if (BUSY.0..AT_ONCE as usize).contains(&committed.len()) {
             next_look = now + BUSY.1;
         }
@@ -82,7 +82,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
         while batches.try_join_next().is_some() {}
         let count = u32::try_from(committed.len()).unwrap_or_default();
         let taken = Arc::clone(&room).acquire_many_owned(count).await;
-        // After that the relay sends them.
+        // After the grace period, the relay takes over.
         let begun = shared.begin(&committed, GRACE).await;
         let shared = Arc::clone(&shared);
         batches.spawn(async move {

@@ -1,16 +1,15 @@
-//! An outbox sends a message if and only if a database transaction commits.
+//! A transactional outbox, which sends a message if and only if a database transaction commits.
 //!
-//! [`Outbox::save`] writes the message into a table, in the caller's own transaction. As soon as
-//! that is committed, the process that saved the message sends it, and deletes its row when the
-//! broker has confirmed it. If the process ends before, or the broker cannot be reached, a relay
-//! sends it later: one process of all that share the outbox, chosen by the broker
-//! ([`Lease`](crate::Lease)). It finds what is due by an index.
+//! [`Outbox::save`] inserts the message into a table, in the caller's own transaction. As soon as the transaction
+//! commits, the same process sends the message, and deletes its row once the broker has confirmed it. If the process
+//! exits first, or the broker is unreachable, a *relay* sends the message later. Of all processes that share the
+//! outbox, the one that holds its [`Lease`](crate::Lease) is the relay. It finds due messages with an index.
 //!
-//! A message may be sent twice, with the same id, if a process ends between the confirm and the
-//! deletion. An [`inbox`](crate::inbox) lets consumers act on it once.
+//! A message may be sent twice, with the same id, if a process exits between the confirm and the deletion. An
+//! [`inbox`](crate::inbox) lets consumers process it only once.
 //!
-//! Processes tell each other by their clocks when a message is due: what a process leaves behind
-//! whose clock is fast is sent as much later.
+//! Due times are based on the clock of the process that writes them. If that clock is ahead, the relay sends the
+//! process's remaining messages correspondingly later.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -47,39 +46,39 @@ use crate::broker::Batch;
 use crate::message::{Fields, Kind, Message};
 use crate::{Broker, MessageError, SendError};
 
-/// What a database says when something goes wrong.
+/// An error from the database.
 pub type DatabaseError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Messages that were saved here and not looked for yet, at most. The relay sends the others.
+/// The maximum number of saved messages that are queued for the fast path. The relay sends any others.
 const EXPRESS: usize = 10_000;
-/// Messages that are read from the table and sent together at most.
+/// The maximum number of messages that are read from the table and sent together.
 const AT_ONCE: i64 = 200;
 
-/// Why a message was not saved.
+/// An error from [`Outbox::save`].
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    /// It could never be sent.
+    /// The message is invalid, and could never be sent.
     #[error(transparent)]
     Message(#[from] MessageError),
-    /// The database.
+    /// The database returned an error.
     #[error("the outbox's table: {0}")]
     Database(#[source] DatabaseError),
 }
 
-/// What became of a message in an outbox.
+/// The status of a message in an outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
-    /// It is to be sent, or sent again.
+    /// The message is waiting to be sent or retried.
     Sending,
-    /// No queue was bound for it, at any attempt.
+    /// All attempts have failed, the last one because no queue was bound for the message.
     Unroutable,
-    /// All attempts have failed.
+    /// All attempts have failed, the last one for another reason.
     GivenUp,
 }
 
 impl Status {
-    /// As the table stores it.
+    /// The number that represents the status in the table.
     #[must_use]
     pub const fn number(self) -> i16 {
         match self {
@@ -89,7 +88,7 @@ impl Status {
         }
     }
 
-    /// The status that the table stores so.
+    /// The status that this number represents in the table.
     #[must_use]
     pub const fn of(number: i16) -> Self {
         match number {
@@ -100,10 +99,10 @@ impl Status {
     }
 }
 
-/// A row of the outbox's table; schema/ has its columns.
+/// A row of the outbox's table. The files in `schema/` define its columns.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// Its place in the order of saving; 0 until it is saved.
+    /// The row's number, which ascends in the order of saving; 0 until the row is saved.
     pub number: i64,
     /// The exchange.
     pub exchange: String,
@@ -113,41 +112,41 @@ pub struct Row {
     pub properties: String,
     /// The body.
     pub body: Bytes,
-    /// How often sending has failed.
+    /// The number of failed attempts.
     pub attempts: i32,
-    /// What became of it.
+    /// The status.
     pub status: Status,
-    /// When it is sent next, in milliseconds since 1970.
+    /// The time of the next attempt, in milliseconds since 1970.
     pub next_attempt: i64,
-    /// Why it was not sent the last time.
+    /// The error of the last failed attempt.
     pub reason: Option<String>,
 }
 
-/// A failed attempt.
+/// The update of a row after a failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed {
-    /// Which row.
+    /// The row's number.
     pub number: i64,
-    /// How often sending has failed by now.
+    /// The new number of failed attempts.
     pub attempts: i32,
-    /// Its status from now on.
+    /// The new status.
     pub status: Status,
-    /// When to try again, in milliseconds since 1970.
+    /// The time of the next attempt, in milliseconds since 1970.
     pub next_attempt: i64,
-    /// What went wrong.
+    /// The error message.
     pub reason: String,
 }
 
-/// A database that keeps outboxes. `warren-client` has [`Postgres`](crate::Postgres),
-/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite); implement this for others.
+/// The database operations of an outbox. This crate implements them for [`Postgres`](crate::Postgres),
+/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite). Implement this trait to use another database.
 pub trait Store: Send + Sync + 'static {
     /// The connection of the caller's transaction.
     type Connection: Send;
 
-    /// Makes the tables where they are missing.
+    /// Creates the tables if they are missing.
     fn create(&self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Adds a row in the caller's transaction, and returns its number.
+    /// Inserts a row in the caller's transaction, and returns its number.
     fn insert(
         &self,
         connection: &mut Self::Connection,
@@ -155,7 +154,8 @@ pub trait Store: Send + Sync + 'static {
         row: &Row,
     ) -> impl Future<Output = Result<i64, DatabaseError>> + Send;
 
-    /// The rows of these numbers that are committed and were not tried yet, in order, at most so many.
+    /// Returns up to `most` of the rows with these numbers that are committed and have no failed attempt, in ascending
+    /// order.
     fn committed(&self, numbers: &[i64], most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
 
     /// Like [`committed`](Self::committed), but only rows of this outbox. A store must override this if its
@@ -170,16 +170,16 @@ pub trait Store: Send + Sync + 'static {
         self.committed(numbers, most)
     }
 
-    /// The rows that are due, the longest waiting first, at most so many.
+    /// Returns up to `most` rows that are due at `now`, the most overdue first.
     fn due(&self, outbox: &str, now: i64, most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
 
-    /// Deletes confirmed rows and notes failed attempts.
+    /// Deletes the confirmed rows, and records the failed attempts.
     fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// How many rows have each status.
+    /// Returns the number of rows with each status.
     fn count(&self, outbox: &str) -> impl Future<Output = Result<BTreeMap<Status, i64>, DatabaseError>> + Send;
 
-    /// Rows of a status, the oldest first, at most so many.
+    /// Returns up to `most` rows with this status, oldest first.
     fn list(
         &self,
         outbox: &str,
@@ -187,20 +187,21 @@ pub trait Store: Send + Sync + 'static {
         most: i64,
     ) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
 
-    /// Has all rows of a status sent again, and says how many.
+    /// Resets all rows with this status so that they are sent again, and returns their number.
     fn redrive(&self, outbox: &str, status: Status) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
 
-    /// Deletes a row that has failed for good, and says whether there was one.
+    /// Deletes a row that has failed permanently. Returns whether such a row existed.
     fn discard(&self, outbox: &str, number: i64) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 }
 
-/// When messages are tried again that the broker does not take, and how often. While it cannot be
-/// reached they are tried without end.
+/// The retry policy for messages that the broker rejects. While the broker is unreachable, messages are retried without
+/// limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Retries {
-    /// Attempts in all. After the last one an operator has to see to the message.
+    /// The total number of attempts. After the last one, the message stays in the table until it is
+    /// [redriven](Outbox::redrive) or [discarded](Outbox::discard).
     pub attempts: i32,
-    /// The waits in between.
+    /// The delays between attempts.
     pub backoff: Backoff,
 }
 
@@ -211,7 +212,7 @@ impl Default for Retries {
     }
 }
 
-/// An outbox. Clones share it.
+/// A transactional outbox. Clones share the same outbox.
 #[derive(Debug)]
 pub struct Outbox<S> {
     inner: Arc<Inner<S>>,
@@ -231,7 +232,7 @@ struct Inner<S> {
     tasks: parking_lot::Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What the outbox's tasks need.
+/// The state that the outbox's tasks share.
 #[derive(Debug)]
 struct Shared<S> {
     store: S,
@@ -241,19 +242,19 @@ struct Shared<S> {
 }
 
 impl<S: Store> Outbox<S> {
-    /// Opens the outbox of that name. Processes that open the same one in the same database share
-    /// the work.
+    /// Opens the outbox with this name, and starts its background tasks. Processes that open the same outbox in the
+    /// same database share the work.
     ///
     /// # Errors
-    /// The tables cannot be made.
+    /// The tables cannot be created.
     pub async fn open(broker: Broker, store: S, name: impl Into<String>) -> Result<Self, DatabaseError> {
         Self::open_with(broker, store, name, Retries::default()).await
     }
 
-    /// The same with other retries.
+    /// Like [`open`](Self::open), with a custom retry policy.
     ///
     /// # Errors
-    /// The tables cannot be made.
+    /// The tables cannot be created.
     pub async fn open_with(
         broker: Broker,
         store: S,
@@ -272,70 +273,69 @@ impl<S: Store> Outbox<S> {
         Ok(Self { inner: Arc::new(Inner { shared, express, stop, tasks }) })
     }
 
-    /// Saves a message in the caller's transaction. It is sent once that is committed, and never if
-    /// it is rolled back.
+    /// Saves a message in the caller's transaction. The message is sent once the transaction commits, and never if it
+    /// is rolled back.
     ///
     /// # Errors
     /// See [`SaveError`].
     pub async fn save(&self, connection: &mut S::Connection, message: &Message) -> Result<(), SaveError> {
-        // What cannot be sent is refused while the caller can still do something about it.
+        // Reject an invalid message now, while the caller can still roll back.
         message.encode()?;
         let shared = &self.inner.shared;
         let row = row(message)?;
         let number = shared.store.insert(connection, &shared.name, &row).await.map_err(SaveError::Database)?;
-        // Without room the relay sends it, a little later.
+        // If the fast path is full, the relay sends the message a little later.
         let _ = self.inner.express.try_send(number);
         Ok(())
     }
 
-    /// How many messages are to be sent, and how many have failed for good.
+    /// Returns the number of messages with each status.
     ///
     /// # Errors
-    /// The database's.
+    /// The database returned an error.
     pub async fn count(&self) -> Result<BTreeMap<Status, i64>, DatabaseError> {
         self.inner.shared.store.count(&self.inner.shared.name).await
     }
 
-    /// Messages of a status, the oldest first, at most so many.
+    /// Returns up to `most` messages with this status, oldest first.
     ///
     /// # Errors
-    /// The database's.
+    /// The database returned an error.
     pub async fn list(&self, status: Status, most: i64) -> Result<Vec<Row>, DatabaseError> {
         self.inner.shared.store.list(&self.inner.shared.name, status, most).await
     }
 
-    /// Has all messages of a status sent again, for example after a missing queue was declared.
-    /// Returns how many there are.
+    /// Schedules all messages with this status to be sent again, for example after a missing queue was declared.
+    /// Returns their number.
     ///
     /// # Errors
-    /// The database's.
+    /// The database returned an error.
     pub async fn redrive(&self, status: Status) -> Result<u64, DatabaseError> {
         self.inner.shared.store.redrive(&self.inner.shared.name, status).await
     }
 
-    /// Deletes a message that is [unroutable](Status::Unroutable) or [given up](Status::GivenUp) and
-    /// that nobody needs any more, by its number in the [list](Self::list). Returns whether it was
-    /// there.
+    /// Deletes a message that is [unroutable](Status::Unroutable) or [given up](Status::GivenUp), by the number that
+    /// [`list`](Self::list) returns. Returns whether such a message existed.
     ///
     /// # Errors
-    /// The database's.
+    /// The database returned an error.
     pub async fn discard(&self, number: i64) -> Result<bool, DatabaseError> {
         self.inner.shared.store.discard(&self.inner.shared.name, number).await
     }
 
-    /// Stops sending after what is under way. Other processes, or the next start of this one, send
-    /// the rest.
+    /// Waits for the messages in flight, and stops sending. Other processes, or this one after a restart, send the
+    /// remaining messages.
     pub async fn stop(self) {
         self.inner.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.inner.tasks.lock());
         for task in tasks {
-            // A task that has panicked has ended, too.
+            // A task that has panicked has stopped too.
             let _ = task.await;
         }
     }
 }
 
-/// So long a message is left to the process that has saved it, before the relay sends it.
+/// How long the process that saved a message has to send it, before the relay does.
 const GRACE: Duration = Duration::from_secs(5);
 
 fn row(message: &Message) -> Result<Row, MessageError> {
@@ -362,22 +362,22 @@ fn message(row: &Row) -> Result<Message, MessageError> {
     })
 }
 
-/// The time after a wait, in milliseconds since 1970.
+/// The current time plus `wait`, in milliseconds since 1970.
 fn after(wait: Duration) -> i64 {
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + wait;
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Messages that were handed to the broker: their rows' numbers and attempts.
+/// Messages in flight to the broker, with the numbers and attempt counts of their rows.
 struct Begun {
     rows: Vec<(i64, i32)>,
     batch: Batch,
-    /// Those that could not be.
+    /// The rows that could not be converted to messages.
     failed: Vec<Failed>,
 }
 
 impl<S: Store> Shared<S> {
-    /// Begins to send messages together, in order.
+    /// Starts sending messages as one batch, in order.
     async fn begin(&self, rows: &[Row], patience: Duration) -> Begun {
         let (mut sent, mut messages, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for row in rows {
@@ -392,8 +392,8 @@ impl<S: Store> Shared<S> {
         Begun { rows: sent, batch: self.broker.begin_all(messages, patience).await, failed }
     }
 
-    /// Waits for the confirms and notes in the database what became of the messages. False if that
-    /// was impossible: they are sent again, with the same ids.
+    /// Waits for the confirms, and records the results in the database. Returns false if recording fails; the messages
+    /// are then sent again with the same ids.
     async fn end(&self, begun: Begun) -> bool {
         let Begun { rows, batch, mut failed } = begun;
         let mut confirmed = Vec::with_capacity(rows.len());
@@ -413,9 +413,9 @@ impl<S: Store> Shared<S> {
         settled.is_ok()
     }
 
-    /// What to note after one more failure.
+    /// The update of a row after another failure.
     fn failed(&self, number: i64, before: i32, error: &SendError) -> Failed {
-        // That the broker cannot be reached says nothing of the message.
+        // An outage of the broker does not count as an attempt.
         let is_outage = matches!(error, SendError::Unconfirmed(_) | SendError::Connection(_));
         let attempts = before.saturating_add(i32::from(!is_outage));
         let status = match error {

@@ -1,5 +1,5 @@
-//! Sends what is due and nobody else sends: messages of processes that have ended, and those that
-//! are tried again. One process does this at a time, while it holds the outbox's lease.
+//! The relay, which sends due messages: retries, and messages left by processes that have exited. Only the process that
+//! holds the outbox's lease runs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use super::{AT_ONCE, DatabaseError, Shared, Store, after};
 use crate::Lease;
 use crate::stop::{Stopped, is_stopped, pause, until_stopped};
 
-/// How often it is looked for messages that are due.
+/// The interval between polls for due messages.
 const LOOK: Duration = Duration::from_millis(500);
-/// The pause after the broker has refused the lease.
+/// The delay after an error from acquiring the lease.
 const REFUSED: Duration = Duration::from_secs(5);
 /// How often messages are counted for metrics.
 #[cfg(feature = "metrics")]
@@ -41,7 +41,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut stopped: Stopped) 
     }
 }
 
-/// Tells metrics how many messages there are.
+/// Periodically reports the message counts as metrics.
 #[cfg(feature = "metrics")]
 async fn count<S: Store>(shared: &Shared<S>) {
     loop {
@@ -58,7 +58,7 @@ async fn count<S: Store>(_: &Shared<S>) {
     std::future::pending().await
 }
 
-/// Runs until the outbox stops, and then ends what is under way.
+/// Runs until the outbox stops, and finishes the batch in flight.
 async fn relay<S: Store>(shared: &Shared<S>, stopped: &mut Stopped) {
     while !is_stopped(stopped) {
         match send_due(shared).await {
@@ -70,13 +70,13 @@ async fn relay<S: Store>(shared: &Shared<S>, stopped: &mut Stopped) {
     }
 }
 
-/// Returns how many there were.
+/// Sends one batch of due messages, and returns its size.
 async fn send_due<S: Store>(shared: &Shared<S>) -> Result<i64, DatabaseError> {
     let due = shared.store.due(&shared.name, after(Duration::ZERO), AT_ONCE).await?;
     if due.is_empty() {
         return Ok(0);
     }
     let begun = shared.begin(&due, shared.broker.patience()).await;
-    // A table that cannot be written would have the same messages sent without end.
+    // Report no progress if the table cannot be written, or the same messages would be resent in a tight loop.
     if shared.end(begun).await { Ok(i64::try_from(due.len()).unwrap_or(AT_ONCE)) } else { Ok(0) }
 }

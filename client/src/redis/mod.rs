@@ -1,18 +1,16 @@
-//! An inbox in Redis, for consumers whose work is in no database transaction: they call a payment
-//! service, write a file, or use a database that has no inbox here.
+//! An inbox in Redis, for consumers whose work is not part of a database transaction, such as calling a payment
+//! service, writing a file, or using a database that has no inbox store.
 //!
-//! [`RedisInbox::once`] claims a message by its id, does the work, and notes that it is done. While
-//! the work goes on, the claim is a lease: if the process dies, it ends, and the message is handled
-//! elsewhere.
+//! [`RedisInbox::once`] claims a message by its id, does the work, and marks the message as handled. During the work,
+//! the claim is a lease: if the process dies, the lease expires, and another process handles the message.
 //!
-//! # When Redis and the database disagree, the database is right
+//! # Guarantees
 //!
-//! Redis only learns that a message was handled after the handler has ended without an error. So it
-//! never says *handled* of work that was not done. It may say *new* of work that was done: when the
-//! process died between the two, when Redis has lost its data, or when a process was suspended for
-//! longer than its lease. The handler then runs again. What must never happen twice needs something
-//! in the same place as the work: a unique key, or an [`Inbox`](crate::inbox::Inbox) in the
-//! database's transaction.
+//! A message is marked as handled only after the work has succeeded, so Redis never reports unfinished work as done. It
+//! may report finished work as new: if the process died before marking it, if Redis has lost its data, or if a process
+//! was suspended for longer than its lease. The work then runs again. Work that must never run twice needs a safeguard
+//! in the same system as the work, such as a unique key, or an [`Inbox`](crate::inbox::Inbox) in the database's
+//! transaction.
 
 mod primary;
 
@@ -29,22 +27,21 @@ use crate::consumer::Failure;
 use crate::inbox::AdmitError;
 use crate::message::{Delivery, millis};
 
-/// How long a claim outlives its process, unless the application says.
+/// The default for [`RedisInbox::lease`].
 const LEASE: Duration = Duration::from_secs(30);
-/// The shortest times that make sense for both: Redis takes none of zero.
+/// The minimum lease and retention time. Redis rejects an expiry of zero.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// For how long handled messages are known, unless the application says.
+/// The default for [`RedisInbox::known_for`].
 const KNOWN: Duration = Duration::from_secs(7 * 86_400);
-/// How often it is asked for a message that another process handles, and for Redis when it is away.
+/// The delays between attempts while another process holds the claim, or Redis is unavailable.
 const ASK: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(2) };
 /// Connection attempts at startup, since Redis may be starting at the same time.
 const CONNECT_ATTEMPTS: u32 = 7;
-/// Gives a claim another time to live if it still is this process's. With no time left it is given
-/// back.
+/// Sets a claim's time to live, if this process still owns the claim. A time of zero releases it.
 const PROLONG: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
                        return redis.call('pexpire', KEYS[1], ARGV[2])";
 
-/// The inbox of one consumer, in Redis 7 or later, or Valkey. Clones share its connection.
+/// The inbox of one consumer, in Redis 7 or later, or Valkey. Clones share the same connection.
 ///
 /// ```no_run
 /// # async fn example(broker: warren_client::Broker) -> Result<(), Box<dyn std::error::Error>> {
@@ -73,20 +70,21 @@ impl std::fmt::Debug for RedisInbox {
     }
 }
 
-/// What Redis knows of a message.
+/// The result of an attempt to claim a message.
 #[derive(Debug, PartialEq, Eq)]
 enum Known {
-    /// Nothing: it is claimed now.
+    /// The message was unknown, and is now claimed by this process.
     New,
-    /// Somebody handles it.
+    /// Another process is handling the message.
     Claimed,
     Handled,
-    /// Another message has the same id.
+    /// A message with a different body has the same id.
     OtherBody,
 }
 
 impl RedisInbox {
-    /// The inbox of a consumer. All instances of it use the same name, other consumers another one.
+    /// Connects to the inbox of a consumer. All instances of a consumer must use the same name, and different consumers
+    /// must use different names.
     ///
     /// The URI starts with `redis://`, `rediss://` (TLS) or `redis+unix://`. TLS uses the system's root
     /// certificates, or those in `SSL_CERT_FILE`. If the server redirects a command, it is used as the
@@ -141,29 +139,29 @@ impl RedisInbox {
         format!("warren.inbox:{}:{id}", self.consumer)
     }
 
-    /// Sets for how long handled messages are known. One that comes again later is taken for a new
-    /// one. Default: 7 days.
+    /// Sets how long the ids of handled messages are retained. A message that is redelivered later counts as new.
+    /// Default: 7 days.
     #[must_use]
     pub fn known_for(mut self, time: Duration) -> Self {
         self.known = time.max(SHORTEST);
         self
     }
 
-    /// Sets for how long a process that has died keeps others from the message that it was at.
-    /// While a process lives, its claim is prolonged; one that is suspended for longer may find its
-    /// message handled by another one. Default: 30 s.
+    /// Sets how long the claim of a dead process blocks other processes from handling its message. A running process
+    /// renews its claim. If a process is suspended for longer than the lease, another process may handle the same
+    /// message. Default: 30 s.
     #[must_use]
     pub fn lease(mut self, time: Duration) -> Self {
         self.lease = time.max(SHORTEST);
         self
     }
 
-    /// Does the work for a message unless that was done before. If another process is at it, this
-    /// waits until that one has done it or has failed. If Redis is away, it waits, too.
+    /// Runs `work` unless the message was handled before. If another process is handling the message, waits until that
+    /// process has succeeded or failed. Also waits while Redis is unavailable.
     ///
     /// # Errors
-    /// Those of the work; and [`Failure::Never`] if the message has no id, or if another one was
-    /// handled under its id.
+    /// Returns the error of `work`, or [`Failure::Never`] if the message has no id or a different message has used its
+    /// id.
     pub async fn once<F>(&self, message: &Delivery, work: F) -> Result<(), Failure>
     where
         F: Future<Output = Result<(), Failure>>,
@@ -174,7 +172,7 @@ impl RedisInbox {
         }
         let key = self.key(id);
         let fingerprint = format!("{:x}", Sha256::digest(&message.body));
-        // Whose claim it is.
+        // The UUID identifies the owner of the claim.
         let mine = format!("{fingerprint} {}", uuid::Uuid::now_v7());
         let mut asked = 0;
         loop {
@@ -209,19 +207,19 @@ impl RedisInbox {
         Ok(there.map_or(Known::New, |there| known(&there, mine)))
     }
 
-    /// Notes that the message was handled, whoever claims it meanwhile.
+    /// Marks the message as handled, even if another process has claimed it meanwhile.
     async fn note(&self, key: &str, fingerprint: &str) -> Result<(), RedisError> {
         let mut note = redis::cmd("SET");
         note.arg(key).arg(fingerprint).arg("PX").arg(millis(self.known));
         self.redis.query(&note).await
     }
 
-    /// Whether the claim was still there.
+    /// Sets the claim's time to live. Returns whether this process still owned the claim.
     async fn prolong(&self, key: &str, mine: &str, time: Duration) -> Result<bool, RedisError> {
         self.redis.query(redis::cmd("EVAL").arg(PROLONG).arg(1).arg(key).arg(mine).arg(millis(time))).await
     }
 
-    /// Keeps the claim while the work goes on. Never ends.
+    /// Renews the claim periodically while the work runs. Never returns.
     async fn hold<T>(&self, key: &str, mine: &str) -> T {
         loop {
             tokio::time::sleep(self.lease / 3).await;
@@ -234,12 +232,12 @@ impl RedisInbox {
     }
 }
 
-/// What a claim that did not succeed has found. A claim is a fingerprint and its owner; a handled
-/// message has no owner.
+/// Interprets the value that a failed claim has found. A claim consists of a fingerprint and an owner; a handled
+/// message has only the fingerprint.
 fn known(there: &str, mine: &str) -> Known {
     let fingerprint = |claim: &str| claim.split(' ').next().map(str::to_owned);
     if there == mine {
-        // The answer to the first attempt was lost.
+        // The reply to the first attempt was lost.
         Known::New
     } else if fingerprint(there) != fingerprint(mine) {
         Known::OtherBody
@@ -263,7 +261,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// A Redis of the test's own.
+    /// A Redis server that the test starts.
     struct Server {
         process: Child,
         folder: tempfile::TempDir,

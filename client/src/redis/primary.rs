@@ -113,7 +113,8 @@ impl Primary {
 
     async fn attempt<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisError> {
         let (mut server, generation) = match self.connection().await? {
-            // It follows redirections and failovers, and knows more nodes than the application has listed.
+            // The cluster client follows redirections and failovers itself, and knows more nodes than the application
+            // has listed.
             (Connection::Cluster(mut cluster), _) => return command.query_async(&mut cluster).await,
             (Connection::Server(server), generation) => (server, generation),
         };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use warren_replication::types::{Offset, Process};
 use warren_selector::Selector;
 
-/// Identifies a consumer by its entry node's process and its place there.
+/// Identifies a consumer by its entry node's process, and its connection, channel and number there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConsumerKey {
     /// The entry node's process.
@@ -20,14 +20,14 @@ pub struct ConsumerKey {
     pub number: u64,
 }
 
-/// What a consumer asked for.
+/// The options of a consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ConsumerSpec {
     /// The consumer.
     pub key: ConsumerKey,
     /// The consumer tag, for status only.
     pub tag: Bytes,
-    /// The most unacknowledged messages that it may hold, 0 = no limit (`basic.qos`).
+    /// The maximum number of unacknowledged messages that it may hold; 0 means no limit (`basic.qos`).
     pub prefetch: u32,
     /// Whether messages count as acknowledged once the entry node has written them to the client.
     pub no_ack: bool,
@@ -37,16 +37,16 @@ pub struct ConsumerSpec {
     pub priority: i32,
     /// Its position, if the queue is a stream or the consumer is a browser, which only receives copies.
     pub reading: Option<Reading>,
-    /// The site that this consumer belongs to, if it is a link of another site. It gets only what
-    /// is reserved for that site (§4.9).
+    /// The site that this consumer belongs to, if it is a link of another site. It receives only messages that are
+    /// reserved for that site (§4.9).
     pub site: Option<Bytes>,
-    /// Its place among the queue's consumers.
+    /// Its rank among the queue's consumers.
     pub standing: Standing,
     /// Set if its channel has a channel-wide prefetch.
     pub share: Option<Share>,
     /// Set if it receives only as many messages as it has credit for. The prefetch applies as well.
     pub flow: Option<Flow>,
-    /// Set if it receives only matching messages. Leaders of releases before storage format 3 do not know it.
+    /// Set if it receives only matching messages. Leaders of releases before storage format 3 do not support it.
     pub selector: Option<Selector>,
 }
 
@@ -77,22 +77,22 @@ impl ConsumerSpec {
     }
 }
 
-/// A consumer's credit. Leaders of releases before storage format 3 do not know it.
+/// A consumer's credit. Leaders of releases before storage format 3 do not support it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {
     /// Counts the consumer's flows, so that an outdated [`ToEntry::Drained`](crate::ToEntry::Drained) is ignored.
     pub number: u32,
     /// How many more messages it may receive.
     pub credit: u32,
-    /// Credit that cannot be used now is given up, and the consumer is notified when none is left.
+    /// Whether credit that cannot be used immediately is discarded. The consumer is notified when none is left.
     pub drain: bool,
 }
 
-/// A consumer's part of a channel-wide prefetch.
+/// A consumer's share of a channel-wide prefetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Share {
-    /// The most unacknowledged messages that it may hold. Unlike a prefetch, 0 pauses the consumer,
-    /// also one without acknowledgements.
+    /// The maximum number of unacknowledged messages that it may hold. Unlike a prefetch of 0, a limit of 0 pauses the
+    /// consumer, even one without acknowledgements.
     pub limit: u32,
     /// The channel has other consumers, and needs [`ToEntry::Demand`](crate::ToEntry::Demand) to
     /// divide its prefetch.
@@ -105,14 +105,13 @@ pub struct Share {
 pub struct Standing {
     /// Of waiting consumers with equal priority, the lowest becomes active first.
     pub attached: u64,
-    /// After a change of the leader, the highest stays active.
+    /// After a failover, the consumer with the highest number stays active.
     pub activated: u64,
     /// Of consumers with equal priority, the lowest gets the next message.
     pub turn: u64,
 }
 
-/// The position of a stream's consumer. The entry node keeps it up to date and tells it to every
-/// new leader (§6.8).
+/// The position of a stream's consumer. The entry node keeps it up to date, and sends it to every new leader (§6.8).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reading {
     /// The first message that it has not received yet.
@@ -125,7 +124,7 @@ pub struct Reading {
     pub subscriber: Option<Box<Subscriber>>,
 }
 
-/// A consumer of a stream that reads with fetches. Leaders of releases before storage format 3 do not know it.
+/// A consumer of a stream that reads with fetches. Leaders of releases before storage format 3 do not support it.
 ///
 /// A member of a group is active while its [`Standing::activated`] is not 0. It confirms a deactivation with
 /// [`ToLeader::Acknowledged`](crate::ToLeader::Acknowledged).
@@ -149,13 +148,13 @@ pub struct StreamFilter {
 /// `x-stream-offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReadFrom {
-    /// The oldest message that is kept.
+    /// The oldest retained message.
     First,
     /// The newest message.
     Last,
-    /// What is published from now on.
+    /// The next message to be published.
     Next,
-    /// This message, or the first one after it that is kept.
+    /// This message, or the first retained one after it.
     Offset(Offset),
     /// The first message of that time or later (milliseconds since 1970).
     Time(u64),

@@ -12,7 +12,8 @@ use crate::consumer::StreamFilter;
 pub struct Fetch {
     /// Where to begin.
     pub from: Start,
-    /// The most bytes to return. The first message is returned even if it is larger. With 0, none is returned.
+    /// The maximum number of bytes to return. The first message is returned even if it is larger. With 0, no message is
+    /// returned.
     pub max_bytes: u32,
     /// How long to wait if there is no message, in milliseconds.
     pub wait_ms: u32,
@@ -30,14 +31,14 @@ impl Fetch {
     }
 }
 
-/// Where a fetch begins. The batch that contains this position is returned whole.
+/// The start of a fetch. The batch that contains this position is returned in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Start {
     /// The oldest message.
     First,
     /// The newest message that the isolation allows.
     Last,
-    /// After that message.
+    /// The position after the message that `Last` selects.
     Next,
     /// This offset, which must be within the [`Bounds`].
     Offset(Offset),
@@ -83,7 +84,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// The offset after it.
+    /// The offset after its last message.
     #[must_use]
     pub fn end(&self) -> Offset {
         Offset(self.offset.0 + self.message.span())

@@ -1,6 +1,6 @@
-//! What nodes send each other about a queue. An entry node is where a client is connected;
-//! it talks to the queue's leader about publishes, consumers and acknowledgements (§4.8, §6.8).
-//! Replication between leader and mirrors has messages of its own, which travel with these.
+//! The messages that nodes exchange about a queue. An *entry node* is the node to which a client is connected. It sends
+//! publishes, consumer changes and acknowledgements to the queue's leader (§4.8, §6.8). Replication between the leader
+//! and its mirrors has its own messages, which use the same links.
 
 mod consumer;
 mod fetch;
@@ -19,10 +19,10 @@ pub use named::{Expected, NamedAnswer, NamedRequest, ProducerInfo, TransactionId
 pub use to_entry::{Closing, ConsumeOutcome, Delivery, ToEntry};
 pub use to_leader::{ONLY_WAITS, ToLeader};
 
-/// One message about one queue, as it travels in a peer link's turn.
+/// A message about one queue, sent over a peer link.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QueueMessage {
-    /// Replication, either way; the epoch is inside.
+    /// Replication in either direction. The message contains its epoch.
     Mirror(MirrorMessage),
     /// Entry node to leader.
     ToLeader(Epoch, ToLeader),

@@ -1,5 +1,5 @@
-//! Requests that a leader answers when a record of theirs is committed: about named consumers and producers, and the
-//! bounds of a stream (§4.10). Nodes exchange them in postcard's encoding, so variants may only be appended.
+//! Requests about named consumers, named producers and the bounds of a stream (§4.10). A leader answers each once a
+//! corresponding record is committed. Nodes exchange them in postcard's encoding, so variants may only be appended.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use warren_replication::types::Offset;
 
 use crate::fetch::Bounds;
 
-/// A request. Leaders of releases before storage format 3 do not know these.
+/// A request. Leaders of releases before storage format 3 do not support these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NamedRequest {
     /// Stores or removes a consumer's position.
@@ -28,7 +28,7 @@ pub enum NamedRequest {
     Positions(Bytes),
     /// Looks up a producer, or lists all.
     Producers(Option<Bytes>),
-    /// Asks what would become of a producer's message, which explains a refusal.
+    /// Asks for the verdict that a producer's message would get, in order to explain a refusal.
     Judge {
         /// The message's producer.
         producer: Producer,
@@ -47,7 +47,7 @@ pub enum NamedRequest {
     Restore(Bytes),
     /// Adds deduplication keys from a backup, each with its expiry in milliseconds since 1970. Requires storage format 4.
     RestoreKeys(Vec<(u128, u64)>),
-    /// Like `StorePosition`, subject to the author's rights and share of the names. Requires storage format 4.
+    /// Like `StorePosition`, subject to the author's permissions and quota of names. Requires storage format 4.
     StorePositionAs {
         /// The consumer.
         name: Bytes,
@@ -58,7 +58,7 @@ pub enum NamedRequest {
         /// The author of the request.
         author: Author,
     },
-    /// Looks up a position, unless a mere reader has stored it. Requires storage format 4.
+    /// Looks up a position, unless a user who may only read has stored it. Requires storage format 4.
     GroupPosition(Bytes),
     /// Asks for the size of the table of positions. Requires storage format 4.
     PositionTotals,
@@ -67,7 +67,7 @@ pub enum NamedRequest {
 /// The condition for storing a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Expected {
-    /// None.
+    /// No condition.
     Any,
     /// No position has the name.
     Absent,
@@ -120,7 +120,7 @@ pub enum NamedAnswer {
     Verdict(Verdict),
     /// The stream's bounds.
     Bounds(Bounds),
-    /// The position belongs to a group, and the author is a mere reader.
+    /// The position belongs to a group, and the author may only read.
     Protected,
     /// The size of the table of positions.
     PositionTotals {

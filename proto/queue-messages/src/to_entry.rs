@@ -1,4 +1,4 @@
-//! What a queue's leader sends to entry nodes.
+//! Messages from a queue's leader to entry nodes.
 
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
@@ -16,7 +16,7 @@ pub enum Closing {
     InUse,
     /// It has messages.
     NotEmpty,
-    /// The queue takes no more messages until the catalog changes it.
+    /// The queue accepts no more messages until the catalog changes it.
     Closed {
         /// The epoch and version that the deletion expects in the catalog.
         at: (Epoch, Version),
@@ -25,13 +25,12 @@ pub enum Closing {
     },
 }
 
-/// How `basic.consume` ended.
+/// The result of `basic.consume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ConsumeOutcome {
     /// The consumer is attached to the queue.
     Attached,
-    /// Refused: there is an exclusive consumer, or this one wanted to be exclusive and is not alone
-    /// (403).
+    /// Refused (403): the queue has an exclusive consumer, or this consumer is exclusive and the queue has others.
     ExclusiveUse,
 }
 
@@ -72,8 +71,7 @@ pub enum ToEntry {
         /// refusal, because the messages may belong to the new partitions (§6.11).
         partitions: u16,
     },
-    /// An earlier publish is missing. The entry node sends everything again from this number on
-    /// (§4.8).
+    /// An earlier publish is missing. The entry node resends all publishes from this number on (§4.8).
     Again {
         /// The publisher's session.
         session: Session,
@@ -126,7 +124,7 @@ pub enum ToEntry {
     Demand {
         /// The consumer.
         consumer: ConsumerKey,
-        /// The limit of the share in force.
+        /// The limit of the share in effect.
         limit: u32,
         /// Whether messages are waiting that the consumer could get with a larger share.
         has_backlog: bool,

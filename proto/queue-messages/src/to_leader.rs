@@ -1,4 +1,4 @@
-//! What entry nodes send to a queue's leader.
+//! Messages from entry nodes to a queue's leader.
 
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
@@ -11,33 +11,34 @@ use crate::consumer::{ConsumerKey, ConsumerSpec, Flow, Held, Share};
 use crate::fetch::Fetch;
 use crate::named::NamedRequest;
 
-/// A flag in the number of a [`ToLeader::Count`]: the sender only wants to know when its earlier
-/// requests have taken effect. The request then does not count as use of the queue. Leaders of
-/// every version echo the number.
+/// A flag in the number of a [`ToLeader::Count`] that makes it a barrier: the sender only waits for its earlier
+/// requests to take effect. The request then does not count as use of the queue. Leaders of every version echo the
+/// number.
 pub const ONLY_WAITS: u64 = 1 << 63;
 
-/// Larger publishes are not encoded as a block, in bytes. The copy would hold up the entry node's shard.
+/// The maximum size of a publish that is encoded as a block, in bytes. Copying a larger one would stall the entry
+/// node's shard.
 const MAX_BLOCK: usize = 8 << 20;
 
-/// From an entry node to a queue's leader. Each message names the epoch that it is meant for. Later
-/// leaders ignore it, because the entry node repeats it for them (§6.8).
+/// From an entry node to a queue's leader. Each message names the epoch that it is meant for. Later leaders ignore it,
+/// because the entry node resends it to them (§6.8).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToLeader {
     /// Publishes of one session, in order (§4.8).
     Publish {
         /// The publisher's session.
         session: Session,
-        /// Nothing below this sequence will be sent again.
+        /// The session's floor: no lower sequence will be resent.
         floor: u64,
-        /// The sequence sent to this queue before the first one here, 0 = none.
+        /// The last sequence sent to this queue before these messages; 0 if there is none.
         prev: u64,
-        /// Growing sequences (from 1), each following the one before it in this queue. A batch
-        /// occupies one sequence per message.
+        /// Ascending sequences (from 1), each the successor of the previous one in this queue. A batch occupies one
+        /// sequence per message.
         messages: Vec<(u64, Message)>,
     },
     /// The same as `Publish`, encoded as in a log entry. Requires storage format 3.
     Block(PublishedBlock),
-    /// The session is over: it publishes nothing more and expects no answers.
+    /// The session has ended. It publishes no more messages and expects no replies.
     EndSession {
         /// The session.
         session: Session,
@@ -45,7 +46,7 @@ pub enum ToLeader {
     /// The first message to a new leader, or after the link was broken: the consumers and
     /// unacknowledged messages of this entry node (§6.8). Both lists may be empty.
     Claim {
-        /// The entry node. (The link knows its process.)
+        /// The entry node. The link identifies its process.
         node: NodeId,
         /// Its consumers, in the order in which they were attached.
         consumers: Vec<ConsumerSpec>,
@@ -90,14 +91,14 @@ pub enum ToLeader {
     },
     /// A request about a named consumer or producer; answered by [`ToEntry::Named`](crate::ToEntry::Named).
     Named {
-        /// To tell answers apart.
+        /// The request's number, which the reply echoes.
         request: u64,
-        /// What is requested.
+        /// The request.
         named: Box<NamedRequest>,
     },
     /// Reads a stream once; answered by [`ToEntry::Fetched`](crate::ToEntry::Fetched).
     Fetch {
-        /// To tell answers apart.
+        /// The request's number, which the reply echoes.
         request: u64,
         /// `None` cancels the fetch with this number.
         fetch: Option<Fetch>,
@@ -122,9 +123,8 @@ pub enum ToLeader {
     Return {
         /// The messages, each with its delivery count after this return.
         offsets: Vec<(Offset, u32)>,
-        /// The consumer returned them itself, so it has done nothing with them. If they were
-        /// reserved for a site and no earlier link had them, other consumers may get them again
-        /// (§4.9).
+        /// Whether the consumer returned the messages itself, without processing them. If they were reserved for a site
+        /// and no earlier link had them, other consumers may receive them again (§4.9).
         unused: bool,
     },
     /// Makes messages ready again as if they had not been delivered. It is neither logged nor answered: the entry node
@@ -147,19 +147,18 @@ pub enum ToLeader {
     },
     /// `queue.purge`; `request` is echoed.
     Purge {
-        /// To tell answers apart.
+        /// The request's number, which the reply echoes.
         request: u64,
     },
-    /// Asks for the number of messages and consumers. The answer comes after everything that this
-    /// process sent before has taken effect. See [`ONLY_WAITS`] for requests that want nothing
-    /// else.
+    /// Asks for the number of messages and consumers. The reply is sent after all earlier requests of this process have
+    /// taken effect. See [`ONLY_WAITS`] for using it as a barrier.
     Count {
-        /// To tell answers apart.
+        /// The request's number, which the reply echoes.
         request: u64,
     },
     /// Closes the queue for publishers before it is deleted, if the conditions hold.
     Close {
-        /// To tell answers apart.
+        /// The request's number, which the reply echoes.
         request: u64,
         /// Only without consumers.
         if_unused: bool,

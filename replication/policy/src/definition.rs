@@ -1,5 +1,5 @@
-//! Translates RabbitMQ's policy keys (`definition = { "ha-mode" = "exactly", … }`) into a mode and
-//! limits of our own, so that policies can be taken over unchanged.
+//! Translates RabbitMQ's policy keys (`definition = { "ha-mode" = "exactly", … }`) into Warren's modes and limits, so
+//! that existing policies work unchanged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,7 +43,7 @@ impl fmt::Display for Setting {
     }
 }
 
-/// What a definition means. The mode stays open if no key is about it.
+/// The settings that a definition specifies. `mode` is `None` if no key affects it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Meaning {
     pub(super) mode: Option<Mode>,
@@ -53,14 +53,14 @@ pub(super) struct Meaning {
     pub(super) max_age: Option<u64>,
     pub(super) consumer_timeout: Option<u64>,
     pub(super) trace: bool,
-    /// Only policy files have it.
+    /// Only policy files can set this.
     pub(super) prepared: Option<Prepared>,
     pub(super) delayed_retry: DelayedRetry,
     pub(super) keeps_dead_letters: bool,
     pub(super) distribution: Distribution,
 }
 
-/// Keys that are accepted but change nothing, with the reason.
+/// Keys that are accepted but have no effect, each with the reason.
 const IDLE: &[(&str, &str)] = &[
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
@@ -114,7 +114,7 @@ pub fn definition_keys() -> impl Iterator<Item = (&'static str, Option<&'static 
     active.chain(IDLE.iter().map(|(key, reason)| (*key, Some(*reason))))
 }
 
-/// The keys of a definition that change nothing here, and why.
+/// The keys of a definition that have no effect in Warren, each with the reason.
 pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str)> {
     definition.keys().filter_map(|key| {
         let reason = IDLE.iter().find(|(idle, _)| idle == key).map(|(_, reason)| *reason);
@@ -123,17 +123,16 @@ pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str
     })
 }
 
-/// Reads a definition. Leaves the mode open if no key is about it.
+/// Translates a definition. The mode stays unset if no key affects it.
 ///
-/// With `ha-mode`, `min-in-sync` is 1: a mirrored queue of RabbitMQ continues with whatever mirrors
-/// are in sync, down to the last one. Mirrors synchronize automatically unless `ha-sync-mode` is
-/// `manual`. (In RabbitMQ synchronization blocks the queue, here it does not.) A replica that may
-/// lack confirmed messages leads only if a key says `always`: `ha-promote-on-failure` if no
-/// complete replica has come back for a while, `ha-promote-on-shutdown` after a planned stop of the
-/// leader's node.
+/// With `ha-mode`, `min-in-sync` is 1, because a mirrored queue of RabbitMQ continues with the mirrors that are in
+/// sync, down to the last one. Mirrors synchronize automatically unless `ha-sync-mode` is `manual`. Unlike in RabbitMQ,
+/// synchronization does not block the queue. A replica that may lack confirmed messages is elected only if a key is set
+/// to `always`: with `ha-promote-on-failure` if no complete replica has returned in time, and with
+/// `ha-promote-on-shutdown` after a planned shutdown of the leader's node.
 ///
 /// # Errors
-/// If a key is unknown or a value does not fit.
+/// A key is unknown, or a value is invalid.
 pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     let mut meaning = Meaning::default();
     let limits = &mut meaning.limits;

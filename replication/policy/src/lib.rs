@@ -1,9 +1,8 @@
-//! Policies, and what they mean for a queue: where it lives, what a confirm means, and who takes it
-//! over. No other code depends on the name of a policy's mode.
+//! Policies, and their effect on a queue: its placement, the meaning of a confirm, and failover. No other code depends
+//! on the name of a policy's mode.
 //!
-//! A [`Policy`] is what an operator wrote. [`Policy::plan`] and [`Plan::unnamed`] turn it into the
-//! [`Plan`] that the catalog keeps with each queue. The catalog also decides whether a policy's
-//! pattern matches a queue's name.
+//! A [`Policy`] is an operator's validated configuration. [`Policy::plan`] and [`Plan::unnamed`] derive the [`Plan`]
+//! that the catalog stores with each queue. The catalog decides whether a policy's pattern matches a queue's name.
 
 use std::fmt;
 
@@ -46,30 +45,30 @@ pub struct Policy {
     pub vhost: String,
     /// A regular expression that may match any part of a queue's name.
     pub pattern: String,
-    /// The policy with the highest priority wins; of equals, the first by name.
+    /// The policy with the highest priority wins. Ties go to the first name.
     pub priority: i64,
-    /// What it applies to.
+    /// The resources that it applies to.
     pub apply_to: ApplyTo,
-    /// Where queues live and who leads them. `None`: as without a policy.
+    /// The placement and leadership of queues. With `None`, the defaults apply.
     pub mode: Option<Mode>,
-    /// What queues keep, and for how long.
+    /// The length and time limits of queues.
     pub limits: Limits,
     /// The links of its queues or exchanges to other brokers or sites.
     pub link: Option<Link>,
-    /// Whether this is an operator policy. As in RabbitMQ, it caps the limits of the policy that is in
-    /// force as well, and sets a minimum of replicas.
+    /// Whether this is an operator policy. As in RabbitMQ, an operator policy applies in addition to the regular one:
+    /// it caps the limits, and sets a minimum number of replicas.
     pub operator: bool,
     /// The exchange that gets the messages that an exchange cannot route.
     pub alternate_exchange: Option<String>,
     /// How long streams keep messages, in milliseconds.
     pub max_age: Option<u64>,
-    /// How long a client may hold a delivery, in milliseconds; 0: for ever.
+    /// How long a client may hold a delivery, in milliseconds; 0 means no limit.
     pub consumer_timeout: Option<u64>,
-    /// Whether the path of each message is recorded, so that operators can look for it.
+    /// Whether the path of each message is recorded for tracing.
     pub trace: bool,
     /// Set if its queues are for prepared messages.
     pub prepared: Option<Prepared>,
-    /// How long returned messages rest before they are delivered again.
+    /// The delay before returned messages are redelivered.
     pub delayed_retry: DelayedRetry,
     /// `dead-letter-strategy` is `at-least-once`.
     pub keeps_dead_letters: bool,
@@ -159,8 +158,7 @@ impl QueueType {
 pub enum Mode {
     /// Mirrors on any nodes of one cluster. A confirm waits for every in-sync mirror.
     Mirror(Mirror),
-    /// An ordered list of nodes. The first of them that can leads all queues of the policy, which move
-    /// together.
+    /// An ordered list of nodes. The first eligible node leads all queues of the policy, and they fail over together.
     PrimaryBackup(PrimaryBackup),
 }
 
@@ -199,13 +197,13 @@ pub struct PrimaryBackup {
     pub unclean_after_stop: Option<u64>,
 }
 
-/// What happens when a node that is preferred to the present primary is back and in sync.
+/// The behaviour when a node that is preferred to the current primary is back in sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FailBack {
-    /// Nothing, until an operator makes it the primary.
+    /// The node stays a backup until an operator promotes it.
     #[default]
     Manual,
-    /// It becomes the primary.
+    /// The node becomes the primary automatically.
     Auto,
 }
 
@@ -219,14 +217,14 @@ pub enum Clients {
     Any,
 }
 
-/// When a replica gets a new copy, if it has nothing that it could continue from.
+/// When a replica that cannot catch up from its own log is rebuilt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Synchronization {
-    /// At once.
+    /// Immediately.
     #[default]
     Automatic,
-    /// When an operator says so, when no message is left that is older than the replica, or when the copy
-    /// is needed (§5.3).
+    /// When an operator requests it, when no message older than the replica is left, or when the queue needs the
+    /// replica (§5.3).
     Manual,
 }
 
@@ -249,12 +247,12 @@ pub struct Mirror {
     pub unclean_after_stop: Option<u64>,
 }
 
-/// How many replicas, or which.
+/// The number of replicas, or their nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Replicas {
     /// This many, or one per node if there are fewer nodes.
     Count(u32),
-    /// Every node, also those that join later.
+    /// Every node, including those that join later.
     All,
     /// The nodes with these names, best leader first.
     Nodes(Vec<String>),
@@ -313,32 +311,32 @@ pub enum Leaders {
     Primary,
 }
 
-/// What the policies mean for one queue.
+/// The effective policy settings of one queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plan {
-    /// The policy in force, if any.
+    /// The name of the policy in effect, if any.
     pub policy: Option<String>,
-    /// Where the queue lives.
+    /// The nodes that hold the queue.
     pub placement: Placement,
-    /// What a confirm means: how many members must be in sync…
+    /// The number of members that must be in sync for a confirm.
     pub min_in_sync: MinInSync,
-    /// …and whether it waits for their disks (§5.7).
+    /// Whether a confirm waits for the members' disks (§5.7).
     pub durability: Durability,
-    /// Which node leads the queue at first.
+    /// The choice of the initial leader.
     pub leaders: Leaders,
     /// The group of queues that one node leads together, if this queue is in one.
     pub group: Option<Group>,
     /// How far replicas may lag behind what is confirmed (§4.2). `None`: a confirm waits for every in-sync
     /// replica.
     pub max_lag: Option<Lag>,
-    /// After how many milliseconds without a leader any replica may lead, even if it lacks messages (§6.3);
-    /// `None`: never.
+    /// The time without a leader, in milliseconds, after which any replica may lead even if it lacks messages (§6.3).
+    /// `None` means never.
     pub unclean_after: Option<u64>,
-    /// The same after a planned stop of the leader's node, which may not be meant to come back soon.
+    /// Like `unclean_after`, after a planned shutdown of the leader's node, which may stay down for long.
     pub unclean_after_stop: Option<u64>,
-    /// When new copies are made for replicas.
+    /// When replicas are rebuilt.
     pub synchronization: Synchronization,
-    /// What it keeps, and for how long.
+    /// The length and time limits.
     pub limits: Limits,
 }
 
@@ -351,17 +349,17 @@ pub struct Group {
     pub policy: String,
 }
 
-/// Where a queue lives.
+/// The nodes that hold a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Placement {
-    /// On the declaring node only. The queue ends with that node's process.
+    /// Only the declaring node. The queue does not outlive that node's process.
     Local,
     /// On nodes of the cluster.
     Mirrored(Replicas),
 }
 
 impl Policy {
-    /// The plan of a queue for which this policy is in force. `lasting` is as in [`Plan::unnamed`].
+    /// The plan of a queue to which this policy applies. `lasting` is as in [`Plan::unnamed`].
     #[must_use]
     pub fn plan(&self, lasting: bool) -> Plan {
         let plan = Plan { policy: Some(self.name.clone()), limits: self.limits.clone(), ..Plan::unnamed(lasting) };
@@ -419,7 +417,7 @@ impl Policy {
         }
     }
 
-    /// Whether this policy wins over another one that matches the same queue.
+    /// Whether this policy takes precedence over another one that matches the same queue.
     #[must_use]
     pub fn beats(&self, other: &Self) -> bool {
         (other.priority, &self.name) < (self.priority, &other.name)
@@ -457,7 +455,7 @@ impl Plan {
         }
     }
 
-    /// Where a confirmed message is, as part of a sentence.
+    /// The guarantee of a confirm, as a phrase for [`Self::explain`].
     const fn has(&self) -> &'static str {
         match self.durability {
             Durability::Fsync => "written to disk on",

@@ -1,5 +1,5 @@
-//! The limits that a policy sets, whatever its mode: RabbitMQ's policy keys for what a queue keeps,
-//! and for how long.
+//! The length and time limits of a policy, which are independent of its mode. They correspond to RabbitMQ's policy
+//! keys.
 
 use std::fmt;
 
@@ -16,15 +16,15 @@ pub struct Limits {
     pub message_ttl: Option<u64>,
     /// After how many milliseconds without use the queue is deleted.
     pub expires: Option<u64>,
-    /// The most ready messages.
+    /// The maximum number of ready messages.
     pub max_length: Option<u64>,
-    /// The most bytes in the bodies of ready messages.
+    /// The maximum total size of the bodies of ready messages, in bytes.
     pub max_length_bytes: Option<u64>,
-    /// What happens when the queue is full.
+    /// The behaviour when the queue is full.
     pub overflow: Option<Overflow>,
-    /// The exchange that dead messages go to.
+    /// The exchange for dead-lettered messages.
     pub dead_letter_exchange: Option<String>,
-    /// The routing key that dead messages get.
+    /// The routing key for dead-lettered messages.
     pub dead_letter_routing_key: Option<String>,
     /// How often a message may be returned.
     pub delivery_limit: Option<u32>,
@@ -43,8 +43,8 @@ pub enum Overflow {
 }
 
 impl Limits {
-    /// These limits combined with an operator policy's: of two numbers the lower one counts, the operator's
-    /// `overflow` comes first, and a limit that only the operator sets counts too.
+    /// Combines these limits with an operator policy's. The lower of two numbers applies, the operator's `overflow`
+    /// takes precedence, and a limit that only one of them sets applies too.
     #[must_use]
     pub fn under(&self, operator: &Self) -> Self {
         fn lower<T: Ord + Copy>(a: Option<T>, b: Option<T>) -> Option<T> {
@@ -122,16 +122,16 @@ pub struct LimitsSource {
     /// How long a client may hold a delivery.
     #[serde(default)]
     pub(super) consumer_timeout: Option<Millis>,
-    /// Which returned messages rest before they are delivered again.
+    /// Which returned messages are delayed before redelivery.
     #[serde(default)]
     delayed_retry_type: Option<RetryType>,
-    /// How long at first.
+    /// The first delay.
     #[serde(default)]
     delayed_retry_min: Option<Millis>,
-    /// How long at most.
+    /// The maximum delay.
     #[serde(default)]
     delayed_retry_max: Option<Millis>,
-    /// How many times longer each pause is than the one before.
+    /// The factor by which each delay exceeds the previous one.
     #[serde(default)]
     delayed_retry_multiplier: Option<u64>,
 }
@@ -154,7 +154,7 @@ impl LimitsSource {
         self.dead_letter_strategy == Some(DeadLetterStrategy::AtLeastOnce)
     }
 
-    /// What it says about retries.
+    /// The delayed-retry settings.
     pub(super) fn delayed_retry(&self) -> DelayedRetry {
         DelayedRetry {
             kind: self.delayed_retry_type,

@@ -10,7 +10,7 @@ use super::PolicyError;
 use super::definition::{Definition, Setting};
 use super::sites::Sites;
 
-/// What a queue or an exchange is linked with.
+/// The remote source or destination of a queue or an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Link {
     /// The upstream with this name.

@@ -1,4 +1,4 @@
-//! Times and sizes as people write them. All files use the same notation.
+//! Parsers for durations and sizes with units. All configuration files use the same notation.
 
 /// Parses a time into milliseconds: `"600ms"`, `"10 s"`, `"0.5s"`, `"1m30s"`, `"2 hours"`.
 #[must_use]
@@ -65,14 +65,14 @@ pub fn age(text: &str) -> Option<u64> {
     (number > 0).then(|| number.saturating_mul(seconds * 1_000))
 }
 
-/// A number that may have a fraction: its digits, and how many of them are behind the point.
+/// A decimal number: its digits, and how many of them follow the decimal point.
 struct Number {
     digits: u64,
     behind: u32,
 }
 
 impl Number {
-    /// Reads the number at the beginning of a text. Also returns what follows it.
+    /// Parses the number at the start of a text, and returns it with the remaining text.
     fn read(text: &str) -> Option<(Self, &str)> {
         let end = text.find(|c: char| !c.is_ascii_digit() && !matches!(c, '_' | '.')).unwrap_or(text.len());
         let (number, rest) = text.split_at(end);

@@ -10,24 +10,23 @@ use warren_replication::plural;
 use super::PolicyError;
 use super::limits::{LimitsSource, Millis, Overflow};
 
-/// The longest name of a queue or an exchange, in bytes.
+/// The maximum length of the name of a queue or an exchange, in bytes.
 const LONGEST_NAME: usize = 255;
-/// The shortest interval, in milliseconds.
+/// The minimum interval, in milliseconds.
 const SHORTEST: u64 = 1_000;
 
-/// What happens to the prepared messages of a queue.
+/// The handling of a queue's prepared messages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Prepared {
     /// The exchange that committed messages are published to.
     pub exchange: String,
-    /// The queue that gets the broker's questions.
+    /// The queue that receives the broker's check-backs.
     pub check_queue: String,
-    /// For how many milliseconds the broker waits for a decision before each question, and after
-    /// the last one.
+    /// How long the broker waits for a decision before each check-back and after the last one, in milliseconds.
     pub interval: u64,
-    /// How often it asks.
+    /// The maximum number of check-backs.
     pub checks: u32,
-    /// What happens without an answer.
+    /// The action if no decision arrives.
     pub end: End,
 }
 
@@ -35,7 +34,7 @@ pub struct Prepared {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum End {
-    /// The message moves to a queue where an operator finds it.
+    /// The message moves to a holding queue for an operator.
     #[default]
     Hold,
     /// It is published.
@@ -89,7 +88,7 @@ impl TryFrom<PreparedSource> for Prepared {
 
     fn try_from(source: PreparedSource) -> Result<Self, PolicyError> {
         let invalid = |key, problem: &str| Err(PolicyError::Invalid { key, problem: problem.to_owned() });
-        // By the default exchange a publisher could reach every queue.
+        // The default exchange would let a publisher reach every queue.
         if source.exchange.is_empty() {
             return invalid("prepared.exchange", "must not be empty: the default exchange is not supported");
         }
@@ -113,8 +112,7 @@ impl TryFrom<PreparedSource> for Prepared {
     }
 }
 
-/// Refuses limits by which a queue would lose prepared messages, or its coordinator the right to
-/// hold them.
+/// Rejects limits that would drop prepared messages, or time out the coordinator that holds them.
 pub(super) fn check_limits(limits: &LimitsSource) -> Result<(), PolicyError> {
     let invalid = |key, problem: &str| Err(PolicyError::Invalid { key, problem: problem.to_owned() });
     let leaves = limits.message_ttl.is_some() || limits.expires.is_some() || limits.delivery_limit.is_some();

@@ -1,9 +1,9 @@
-//! The policy keys `delayed-retry-…`: how long a message rests that a client has returned.
+//! The policy keys `delayed-retry-…`, which delay the redelivery of messages that a client has returned.
 
 use serde::{Deserialize, Serialize};
 use warren_replication::types::Span;
 
-/// `delayed-retry-type`: which returned messages rest.
+/// `delayed-retry-type`: which returned messages are delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RetryType {
@@ -11,9 +11,9 @@ pub enum RetryType {
     Disabled,
     /// All.
     All,
-    /// Those whose delivery counts as failed. Here every return counts, so these are all.
+    /// Messages whose delivery counts as failed. In Warren every return counts, so this equals `All`.
     Failed,
-    /// Those that a client returned. With AMQP 0-9-1 these are all, too.
+    /// Messages that a client has returned. With AMQP 0-9-1, this also equals `All`.
     Returned,
 }
 
@@ -33,31 +33,30 @@ impl RetryType {
     }
 }
 
-/// What a policy, or a queue's arguments, say about the rest between retries.
+/// The retry delay settings of a policy or of a queue's arguments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DelayedRetry {
-    /// Which messages rest. If it is not set, all do as soon as `min` is.
+    /// Which messages are delayed. If only `min` is set, all are.
     pub kind: Option<RetryType>,
-    /// The first pause, in milliseconds.
+    /// The first delay, in milliseconds.
     pub min: Option<u64>,
-    /// The longest pause, in milliseconds.
+    /// The maximum delay, in milliseconds.
     pub max: Option<u64>,
-    /// How many times longer each pause is than the one before. `None`: longer by `min`.
+    /// The factor by which each delay exceeds the previous one. With `None`, each delay grows by `min`.
     pub multiplier: Option<u64>,
 }
 
-/// The first pause in milliseconds, if only a type is set.
+/// The first delay in milliseconds, if only a type is set.
 const FIRST: u64 = 1_000;
 
 impl DelayedRetry {
-    /// Whether nothing is said.
+    /// Whether no setting is present.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// These settings combined with others: of two numbers the lower one counts, and the type is that
-    /// of these settings if they have one.
+    /// Combines these settings with others. The lower of two numbers applies, and the type of `self` takes precedence.
     #[must_use]
     pub fn with(&self, others: &Self) -> Self {
         let lower = |one: Option<u64>, other| one.into_iter().chain(other).min();
@@ -69,7 +68,7 @@ impl DelayedRetry {
         }
     }
 
-    /// The first pause in milliseconds; `None` if returned messages do not rest.
+    /// The first delay in milliseconds; `None` if returned messages are not delayed.
     #[must_use]
     pub fn first(&self) -> Option<u64> {
         match self.kind {
@@ -79,7 +78,7 @@ impl DelayedRetry {
         }
     }
 
-    /// Explains it to an operator, in a sentence; `None` if returned messages do not rest.
+    /// Describes the settings to an operator in one sentence; `None` if returned messages are not delayed.
     #[must_use]
     pub fn explain(&self) -> Option<String> {
         let first = Span(self.first()?);
@@ -92,7 +91,7 @@ impl DelayedRetry {
         Some(format!("A requeued message is redelivered after {first}{grows}{most}."))
     }
 
-    /// What is set, with the names of the policy keys.
+    /// The settings that are present, with the names of their policy keys.
     pub fn listed(&self) -> impl Iterator<Item = (&'static str, String)> {
         let numbers = [
             ("delayed-retry-min", self.min),

@@ -1,24 +1,23 @@
-//! `mode = "multi-active"`: several clusters accept publishes at all times, and pass the messages
-//! on to each other.
+//! `mode = "multi-active"`: several clusters accept publishes at the same time, and forward the messages to each other.
 
 use serde::{Deserialize, Serialize};
 
 use super::PolicyError;
 
-/// What the policy's exchanges or queues share with the other sites.
+/// The settings with which the policy's exchanges or queues are shared with other sites.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Sites {
-    /// What is shared.
+    /// The kind of shared resource.
     pub scope: Scope,
     /// All other sites.
     pub sites: Vec<Site>,
-    /// The most messages that are on their way from each site.
+    /// The maximum number of messages in flight from each site.
     pub prefetch: u16,
-    /// Seconds before a link connects again. The wait grows with each failure.
+    /// The delay before a link reconnects, in seconds. It grows with each failure.
     pub reconnect_delay: u32,
 }
 
-/// What sites share.
+/// The kind of resource that sites share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Scope {
     /// Messages published to an exchange at any site reach its queues at every site.
@@ -34,7 +33,7 @@ pub struct Site {
     pub name: String,
     /// The URIs of its nodes, tried in turn.
     pub uris: Vec<String>,
-    /// Where to find user and password, if not in the URIs.
+    /// The source of the user name and password, if the URIs do not contain them.
     pub credentials: Option<Credentials>,
 }
 
@@ -55,10 +54,10 @@ pub struct MultiActiveSource {
     pub scope: String,
     /// The other sites.
     pub sites: Vec<SiteSource>,
-    /// The most messages that are on their way from each site; default 1000.
+    /// The maximum number of messages in flight from each site; default 1000.
     #[serde(default)]
     pub prefetch: Option<u16>,
-    /// Seconds before a link connects again; default 1.
+    /// The delay before a link reconnects, in seconds; default 1.
     #[serde(default)]
     pub reconnect_delay: Option<u32>,
 }
@@ -79,7 +78,7 @@ pub struct SiteSource {
     pub credentials_env: Option<String>,
 }
 
-/// One text, or a list of them.
+/// One URI, or a list of them.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub enum UrisSource {

@@ -28,8 +28,8 @@ pub struct PolicySource {
     /// `all` (default), `exchanges`, `queues`, or queues of one type.
     #[serde(default)]
     pub apply_to: ApplyToSource,
-    /// `mirror`, `primary-backup`, `remote` or `multi-active`. Without a mode the policy does not say where
-    /// queues live.
+    /// `mirror`, `primary-backup`, `remote` or `multi-active`. Without a mode, the policy does not affect the placement
+    /// of queues.
     #[serde(default)]
     pub mode: Option<ModeSource>,
     /// Settings of mode `mirror`.
@@ -38,7 +38,7 @@ pub struct PolicySource {
     /// Settings of mode `primary-backup`.
     #[serde(default)]
     pub primary_backup: Option<PrimaryBackupSource>,
-    /// What queues keep, and for how long.
+    /// The length and time limits of queues.
     #[serde(default)]
     pub limits: Option<LimitsSource>,
     /// RabbitMQ's keys, instead of a mode and limits.
@@ -47,7 +47,7 @@ pub struct PolicySource {
     /// Whether this is an operator policy, which caps limits and sets a minimum of replicas.
     #[serde(default)]
     pub operator: bool,
-    /// Settings of mode `remote`. `mirror` may be set too, and says where queues live.
+    /// Settings of mode `remote`. `mirror` may be set too, for the placement of queues.
     #[serde(default)]
     pub remote: Option<RemoteSource>,
     /// Settings of mode `multi-active`.
@@ -59,7 +59,7 @@ pub struct PolicySource {
     /// Whether the path of each message is recorded.
     #[serde(default)]
     pub trace: bool,
-    /// Makes its queues ones for prepared messages.
+    /// Makes the policy's queues hold prepared messages.
     #[serde(default)]
     pub prepared: Option<PreparedSource>,
     /// Whether the messages of a group are delivered one at a time, in publish order.
@@ -141,10 +141,10 @@ pub struct MirrorSource {
     /// `balanced`, `client-local` or `first`.
     #[serde(default)]
     pub leaders: Option<LeadersSource>,
-    /// Whether any replica may lead if no complete one comes back.
+    /// Whether any replica may lead if no complete replica returns.
     #[serde(default)]
     pub unclean: bool,
-    /// How long to wait for a complete one.
+    /// How long to wait for a complete replica.
     #[serde(default)]
     pub unclean_after: Option<Millis>,
     /// `when-synced` or `always`. If it is missing, a planned stop is treated like a failure.
@@ -173,10 +173,10 @@ pub struct PrimaryBackupSource {
     /// With `async`: how far a backup may lag.
     #[serde(default)]
     pub max_lag: Option<LagSource>,
-    /// Whether any replica may lead if no complete one comes back.
+    /// Whether any replica may lead if no complete replica returns.
     #[serde(default)]
     pub unclean: bool,
-    /// How long to wait for a complete one.
+    /// How long to wait for a complete replica.
     #[serde(default)]
     pub unclean_after: Option<Millis>,
     /// `when-synced` or `always`. If it is missing, a planned stop is treated like a failure.
@@ -204,7 +204,7 @@ pub enum ReplicationSource {
     Async,
 }
 
-/// `max-lag = { messages, bytes, time }`. What is missing is not limited.
+/// `max-lag = { messages, bytes, time }`. Omitted bounds are unlimited.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct LagSource {
@@ -237,10 +237,10 @@ pub enum FailBackSource {
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SynchronizationSource {
-    /// New copies are made immediately.
+    /// Replicas are rebuilt immediately.
     #[default]
     Automatic,
-    /// An operator starts new copies.
+    /// An operator starts rebuilds.
     Manual,
 }
 
@@ -260,7 +260,7 @@ pub enum DurabilitySource {
     /// A confirm waits for the disks.
     #[default]
     Fsync,
-    /// A confirm waits until the replicas have received the message. The disks follow.
+    /// A confirm waits until the replicas have received the message. They sync it later.
     Memory,
 }
 

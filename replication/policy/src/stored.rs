@@ -1,7 +1,6 @@
-//! How a policy is stored in the catalog's log and snapshots. Their format has no optional fields,
-//! and nodes of several versions read it. So whatever the first version did not know is in an enum
-//! variant that it cannot read. A node of that version then waits for its upgrade, and never
-//! misreads a policy.
+//! The stored form of a policy in the catalog's log and snapshots. That format has no optional fields, and nodes of
+//! several versions read it. All settings added after the first version are therefore in an enum variant that the first
+//! version cannot decode. A node of that version then waits for its upgrade, and never misreads a policy.
 
 use serde::{Deserialize, Serialize};
 
@@ -162,8 +161,8 @@ impl Policy {
     }
 }
 
-/// Whether a regular expression may contain look-around or back references. Such an expression
-/// cannot be matched in one pass over a name, and the first version cannot compile it.
+/// Whether a regular expression may contain look-around or backreferences. Such an expression cannot be matched in one
+/// pass over a name, and the first version cannot compile it.
 #[must_use]
 pub fn looks_around(pattern: &str) -> bool {
     let groups = ["(?=", "(?!", "(?<=", "(?<!", "(?>", "(?("];

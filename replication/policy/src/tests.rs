@@ -279,7 +279,7 @@ fn pauses_between_retries_have_keys_in_both_forms() {
     }
 }
 
-/// Only a key that says so lets an incomplete replica lead, or copies wait for an operator.
+/// An incomplete replica may lead, or a rebuild waits for an operator, only if a key requests it.
 #[test]
 fn rabbitmqs_keys_of_copies_and_takeovers_mean_what_they_say() {
     use Toml::{Table, Text};

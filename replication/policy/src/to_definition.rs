@@ -1,4 +1,4 @@
-//! Translates a policy into RabbitMQ's keys, for tools that know no others.
+//! Translates a policy into RabbitMQ's keys, for tools that support only those.
 
 use super::definition::{Definition, Setting};
 use super::{Leaders, Link, Mirror, Mode, Policy, Replicas, Synchronization};

@@ -14,10 +14,10 @@ use super::source::{
 };
 use super::{Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
 
-/// The default of `max-lag`: the maximum that a failure of the primary can cost.
+/// The default of `max-lag`, which bounds the data lost in a failure of the primary.
 const MAX_LAG: Lag = Lag { messages: 10_000, bytes: 64 << 20, micros: 2_000_000 };
 
-/// What is wrong with a policy that was parsed.
+/// A validation error in a policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// An error in a key of the `definition`.
@@ -25,7 +25,7 @@ pub enum PolicyError {
     Definition {
         /// The key, as RabbitMQ names it.
         key: String,
-        /// What is wrong.
+        /// A description of the problem.
         problem: String,
     },
     /// An invalid setting.
@@ -33,7 +33,7 @@ pub enum PolicyError {
     Invalid {
         /// The key.
         key: &'static str,
-        /// What is wrong.
+        /// A description of the problem.
         problem: String,
     },
 }
@@ -86,12 +86,12 @@ impl TryFrom<PolicySource> for Policy {
                     Some(sites) => Some(Link::Sites(sites)),
                     None => link(source.mode, source.remote)?,
                 };
-                // A link does not say where queues live, so `mirror` can be set as well.
+                // A link does not affect the placement of queues, so `mirror` can be set as well.
                 let local = source.mirror.is_some().then_some(ModeSource::Mirror);
                 let name = if link.is_some() { local } else { source.mode };
                 let limits = source.limits.unwrap_or_default();
                 let prepared = prepared(source.prepared, source.apply_to, &limits)?;
-                // Undecided messages stay with the broker's own client for as long as it takes.
+                // The broker's internal consumer holds undecided messages without a time limit.
                 let patience = prepared.as_ref().map(|_| 0);
                 let delayed_retry = limits.delayed_retry();
                 if delayed_retry.multiplier == Some(0) {
@@ -212,7 +212,7 @@ fn mode(
         return invalid("primary-backup", "requires mode = \"primary-backup\"");
     }
     match name {
-        // Links are read elsewhere, and do not say where queues live.
+        // Links are parsed elsewhere, and do not affect the placement of queues.
         None | Some(ModeSource::Remote | ModeSource::MultiActive) => Ok(None),
         Some(ModeSource::Mirror) => {
             let mirror = mirror.unwrap_or_default();

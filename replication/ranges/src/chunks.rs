@@ -14,12 +14,12 @@ const RESIDENT_SHARE: usize = 64;
 #[derive(Clone)]
 pub(crate) enum Chunk<T> {
     Resident(VecDeque<T>),
-    /// With its last element, so that a search reads only one page.
+    /// The page is stored with the chunk's last element, so that a search reads only one page.
     Spilled(Arc<Spilled>, T),
 }
 
 impl<T: Element> Chunk<T> {
-    /// The most elements. Tests use small chunks, so that they split often.
+    /// The maximum number of elements. Tests use small chunks, so that they split often.
     pub(crate) const CAPACITY: usize = match PAGE_BYTES / T::BYTES {
         _ if cfg!(test) => 4,
         256.. => 256,
@@ -69,7 +69,7 @@ impl<T: Element> Chunk<T> {
     }
 }
 
-/// The place of an element, or the place after the last one. A change of the sequence invalidates it.
+/// The position of an element, or the position after the last one. Any change of the sequence invalidates it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
     pub(crate) chunk: usize,
@@ -85,8 +85,8 @@ struct Paging {
 
 #[derive(Clone)]
 pub(crate) struct Chunks<T> {
-    /// The first and the last are in memory. A chunk is empty only if it is the only one, so that a collection that is
-    /// often empty does not allocate each time.
+    /// The first and the last chunk are always in memory. A chunk is empty only if it is the only one, so that a
+    /// collection that is often empty does not allocate repeatedly.
     chunks: VecDeque<Chunk<T>>,
     paging: Option<Box<Paging>>,
 }
@@ -129,7 +129,7 @@ impl<T: Element> Chunks<T> {
         self.chunks.iter().flat_map(|chunk| (0..chunk.len()).filter_map(|index| chunk.get(index)))
     }
 
-    /// The place of the first element for which `is_before` is false.
+    /// The position of the first element for which `is_before` is false.
     #[inline]
     pub(crate) fn search(&self, is_before: impl Fn(&T) -> bool) -> Cursor {
         if !self.first().as_ref().is_some_and(&is_before) {

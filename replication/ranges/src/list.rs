@@ -68,7 +68,7 @@ impl<T: Element> PackedList<T> {
         self.chunks.get(self.cursor(index)).unwrap_or_else(|| unreachable!("index {index} is out of bounds"))
     }
 
-    /// An element, for changing it.
+    /// A mutable reference to an element.
     ///
     /// # Panics
     /// The index is out of bounds.

@@ -95,7 +95,8 @@ impl<T: Element + Ord> PackedSet<T> {
         self.first().inspect(|_| _ = self.remove_at(Cursor::default()))
     }
 
-    /// Examines the next few elements after `position`, round and round, and removes those that `is_needed` rejects.
+    /// Examines the next few elements after `position`, wrapping around at the end, and removes those that `is_needed`
+    /// rejects.
     pub fn sweep(&mut self, position: &mut Option<T>, is_needed: impl Fn(T) -> bool) {
         let mut cursor = self.search(|element| Some(*element) <= *position);
         for _ in 0..SWEEP_STEP {
@@ -105,7 +106,7 @@ impl<T: Element + Ord> PackedSet<T> {
         }
     }
 
-    /// The place of the first element for which `is_before` is false.
+    /// The position of the first element for which `is_before` is false.
     #[inline]
     pub(crate) fn search(&self, is_before: impl Fn(&T) -> bool) -> Cursor {
         self.chunks.search(is_before)
@@ -116,13 +117,13 @@ impl<T: Element + Ord> PackedSet<T> {
         self.chunks.get(cursor)
     }
 
-    /// Replaces an element by one that has the same place in the order.
+    /// Replaces an element with one that has the same position in the order.
     #[inline]
     pub(crate) fn set(&mut self, cursor: Cursor, element: T) {
         self.chunks.load(cursor.chunk)[cursor.index] = element;
     }
 
-    /// The place after an element.
+    /// The position after an element.
     #[inline]
     pub(crate) fn after(&self, cursor: Cursor) -> Cursor {
         self.normalize(Cursor { index: cursor.index + 1, ..cursor })
@@ -139,7 +140,7 @@ impl<T: Element + Ord> PackedSet<T> {
         std::iter::from_fn(move || self.get(cursor).inspect(|_| cursor = self.after(cursor)))
     }
 
-    /// Inserts an element that belongs at this place.
+    /// Inserts an element that belongs at this position.
     pub(crate) fn insert_at(&mut self, Cursor { mut chunk, mut index }: Cursor, element: T) {
         let capacity = Chunk::<T>::CAPACITY;
         if self.chunks.count() == 0 {
@@ -164,7 +165,7 @@ impl<T: Element + Ord> PackedSet<T> {
         self.len += 1;
     }
 
-    /// Removes an element, and returns the place of the next one.
+    /// Removes an element, and returns the position of the next one.
     pub(crate) fn remove_at(&mut self, cursor: Cursor) -> Cursor {
         let elements = self.chunks.load(cursor.chunk);
         elements.remove(cursor.index);
@@ -180,7 +181,8 @@ impl<T: Element + Ord> PackedSet<T> {
         if cursor.chunk < self.chunks.count() { cursor } else { self.search(|_| true) }
     }
 
-    /// Merges the cursor's chunk with a neighbour if both fill at most half of a page. Returns the cursor's new place.
+    /// Merges the cursor's chunk with a neighbour if together they fill at most half of a page. Returns the updated
+    /// cursor.
     #[inline]
     fn merge_around(&mut self, cursor: Cursor) -> Cursor {
         let is_sparse = |lower: &usize| {

@@ -1,5 +1,5 @@
 //! The memory budget of all collections in a process, and the store for the pages that exceed it. Like an allocator, a
-//! pager changes no result, so the code above it stays deterministic.
+//! pager affects no results, so the code that uses it stays deterministic.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,10 +17,10 @@ pub type Page = [u8; PAGE_BYTES];
 
 /// Keeps pages outside the memory of the process. Its methods may block.
 pub trait PageStore: Send + Sync {
-    /// Stores a page, and returns its ID. After `None`, the page stays in memory.
+    /// Stores a page, and returns its ID. If it returns `None`, the page stays in memory.
     fn write(&self, page: &Page) -> Option<u64>;
 
-    /// Reads a page. If it cannot return the very bytes that were written, it must end the process.
+    /// Reads a page. If it cannot return exactly the bytes that were written, it must terminate the process.
     fn read(&self, id: u64, page: &mut Page);
 
     /// Deletes a page.
@@ -30,7 +30,7 @@ pub trait PageStore: Send + Sync {
 /// Decides when collections spill pages to a [`PageStore`]. Without an installed pager, they never do.
 pub struct Pager {
     store: Box<dyn PageStore>,
-    /// These four count pages.
+    /// This field and the next three are numbers of pages.
     budget: usize,
     min_resident: usize,
     resident: AtomicUsize,
@@ -58,12 +58,12 @@ impl Pager {
         }
     }
 
-    /// Makes this the pager of the process, unless there is one.
+    /// Installs this as the pager of the process, unless one is already installed.
     pub fn install(self) {
         OF_PROCESS.get_or_init(|| Arc::new(self));
     }
 
-    /// For tests: has the collections that grow on this thread spill as much as possible to `store`.
+    /// For tests: makes the collections that grow on this thread spill as much as possible to `store`.
     pub fn spill_on_this_thread(store: impl PageStore + 'static) {
         OF_THREAD.set(Some(Arc::new(Self { min_resident: 3, ..Self::new(store, 0) })));
     }
@@ -86,7 +86,7 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// Opens an account for a collection with so many pages in memory, if a pager is installed.
+    /// Opens an account for a collection with this many pages in memory, if a pager is installed.
     pub(crate) fn open(resident: usize) -> Option<Self> {
         Pager::current().map(|pager| Self::with(pager, resident))
     }
@@ -112,7 +112,7 @@ impl Account {
         self.resident > pager.min_resident + allowance && pager.resident.load(Ordering::Relaxed) > pager.budget
     }
 
-    /// Whether a collection may keep this many pages in memory, whatever the budget.
+    /// Whether a collection may keep this many pages in memory regardless of the budget.
     pub(crate) fn fits_minimum(&self, pages: usize) -> bool {
         pages <= self.pager.min_resident
     }

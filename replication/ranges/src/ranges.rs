@@ -1,5 +1,5 @@
-//! A set of numbers, kept as disjoint ranges. It is used for live offsets, ready messages and taken
-//! sequences. Its cost depends on the number of ranges, not of numbers.
+//! A set of numbers, stored as disjoint ranges. It is used for live offsets, ready messages and accepted sequences. Its
+//! cost depends on the number of ranges, not on the number of elements.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -61,19 +61,19 @@ impl RangeSet {
         Self::default()
     }
 
-    /// How many numbers are in it.
+    /// The number of elements.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether nothing is in it.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The number of ranges, on which its memory depends.
+    /// The number of ranges, which determines the memory use.
     #[must_use]
     pub fn fragments(&self) -> usize {
         self.ranges.len()
@@ -98,13 +98,13 @@ impl RangeSet {
         self.ranges.search(|(_, end)| *end <= value)
     }
 
-    /// Whether the number is in it.
+    /// Whether the set contains the number.
     #[must_use]
     pub fn contains(&self, value: u64) -> bool {
         self.first_from(value) == Some(value)
     }
 
-    /// Adds all numbers of the range that are not there yet.
+    /// Adds all numbers of the range.
     pub fn insert(&mut self, range: Range<u64>) {
         if range.is_empty() {
             return;
@@ -174,7 +174,7 @@ impl RangeSet {
         self.ranges.get(self.find(from)).map(|(start, _)| start.max(from))
     }
 
-    /// How many numbers below this one are in it.
+    /// The number of elements below `value`.
     #[must_use]
     pub fn len_below(&self, value: u64) -> u64 {
         self.iter().take_while(|range| range.start < value).map(|range| value.min(range.end) - range.start).sum()
@@ -185,14 +185,14 @@ impl RangeSet {
         self.first().inspect(|first| _ = self.remove_one(*first))
     }
 
-    /// Adds one number. Returns false if it was there already.
+    /// Adds one number. Returns false if it was already present.
     pub fn insert_one(&mut self, value: u64) -> bool {
         let before = self.len;
         self.insert(value..value + 1);
         self.len != before
     }
 
-    /// Removes one number. Returns false if it was not there.
+    /// Removes one number. Returns false if it was absent.
     pub fn remove_one(&mut self, value: u64) -> bool {
         let before = self.len;
         self.remove(value..value + 1);

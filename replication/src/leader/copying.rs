@@ -1,5 +1,5 @@
-//! Appends the messages that a restore or a standby site copies from another stream. Readers remember offsets and search
-//! by time, so a message keeps both, unless the log already has later ones.
+//! Appends the messages that a restore or a standby site copies from another stream. Readers store offsets and search
+//! by time, so a message keeps its offset and time unless the log already has later ones.
 
 use bytes::Bytes;
 use warren_message::{Message, Sender};
@@ -22,18 +22,19 @@ fn time_of(sender: &Sender) -> Option<u64> {
     sender.history.as_ref().map(|history| history.time)
 }
 
-/// Makes an entry with placeholders a compacted entry (§3), which has their offsets and no rows for them.
+/// Converts an entry with placeholders to a compacted entry (§3), which keeps their offsets but has no rows for them.
 pub(super) fn without_placeholders(entry: Bytes, messages: &[Message]) -> Bytes {
     if !messages.iter().any(Message::is_placeholder) {
         return entry;
     }
     let edit = |_, message: &Message| if message.is_placeholder() { Edit::Remove } else { Edit::Keep };
-    // The entry has just been encoded, so it can be read.
+    // The entry has just been encoded, so decoding cannot fail.
     record::edit(&entry, edit).ok().flatten().unwrap_or(entry)
 }
 
 impl Leader {
-    /// Publishes the messages in runs that have consecutive offsets and one time. Each run with a time is an entry.
+    /// Publishes the messages in runs with consecutive offsets and the same time. Each run that has a time becomes one
+    /// entry.
     pub(super) fn publish_copies(
         &mut self,
         (session, floor, mut prev): (Session, u64, u64),
@@ -44,7 +45,7 @@ impl Leader {
     ) {
         let highest = self.appended.enter(session, floor).highest();
         if prev > highest {
-            // An earlier publish is missing, and must find its offsets free.
+            // An earlier publish is missing, and its offsets must stay free.
             return self.publish((session, floor, prev), messages, terms, state, out);
         }
         terms.senders.resize_with(messages.len(), Sender::default);
@@ -59,7 +60,8 @@ impl Leader {
             while let Some((nth, (((sequence, message), sender), keys))) =
                 rest.next_if(|(_, ((_, sender), _))| (offset_of(sender), time_of(sender)) == (end, time))
             {
-                // At other offsets, a placeholder would only push the messages after it further away from theirs.
+                // At any other offset, a placeholder would only move later messages further from their original
+                // offsets.
                 let is_unwanted = terms.unwanted.contains(&nth) || message.is_placeholder() && !keeps_offsets;
                 (end, last) = (end.map(|end| end + message.span()), sequence + (message.span() - 1));
                 of_run.senders.push(sender);
@@ -75,7 +77,7 @@ impl Leader {
             }
             self.publish((session, floor, std::mem::replace(&mut prev, last)), run, of_run, state, out);
             if time.is_some() && self.builder.offsets > 0 {
-                // The first entry then notes the highest timestamp, which the times of later entries would overstate.
+                // Makes the first entry record the highest timestamp, which the times of later entries would overstate.
                 self.max_timestamp.get_or_insert(if state.log.marks().marks.is_empty() { 0 } else { state.log.time() });
                 self.builder.copied_time = time;
                 self.append(state, now, out);
@@ -83,7 +85,7 @@ impl Leader {
         }
     }
 
-    /// The next message gets at least this offset.
+    /// Ensures that the next message gets at least this offset.
     pub(super) fn skip_to(&mut self, offset: Offset, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         if offset > self.next_offset(state) {
             // The messages of an entry have consecutive offsets.
@@ -94,8 +96,9 @@ impl Leader {
         }
     }
 
-    /// The time of the next entry, which has this many offsets. Expiry and searches are based on it, so it never goes back
-    /// (§3). An entry with copied messages may only be earlier than preceding entries that have no messages.
+    /// The time of the next entry, which has this many offsets. Expiry and searches depend on it, so it never decreases
+    /// (§3). As an exception, an entry with copied messages may be earlier than preceding entries that have no
+    /// messages.
     pub(super) fn entry_time(&mut self, copied_time: Option<u64>, offsets: u64, state: &ReplicaState) -> u64 {
         let time = match copied_time {
             None => state.wall.max(state.log.time()),

@@ -7,13 +7,13 @@ use crate::notes::{Note, Notes};
 use crate::record::Record;
 use crate::replica_state::ReplicaState;
 
-/// The offsets of messages in the log that are not known to be settled.
+/// The number of offsets in the log that are not known to be settled.
 fn unsettled(state: &ReplicaState) -> u64 {
     let pending = state.log.all_pending().map(|pending| u64::from(pending.entry.messages));
     state.queue_state.live().len() + pending.sum::<u64>()
 }
 
-/// The last counters in the log, committed or not. Without any, counting starts now.
+/// The last counters in the log, committed or not. If the log has none, counting starts now.
 pub(super) fn inherited(state: &ReplicaState) -> Counters {
     let records = state.log.all_pending().flat_map(|pending| &pending.entry.records);
     let pending =

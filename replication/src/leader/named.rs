@@ -50,7 +50,8 @@ impl Leader {
         }
     }
 
-    /// The note that every entry has from the first message with a producer's timestamp on (§3). `time` is the entry's.
+    /// The [`Note::MaxTimestamp`] for an entry with this `time`. Every entry has one, starting with the first message
+    /// that carries a producer's timestamp (§3).
     pub(super) fn timestamp_note(&mut self, messages: &[Message], time: u64, state: &ReplicaState) -> Option<Record> {
         if self.max_timestamp.is_none() && messages.iter().all(|it| it.envelope.max_timestamp().is_none()) {
             return None;

@@ -1,4 +1,4 @@
-//! Which published messages a leader accepts, and which it refuses (§4.8, §4.10).
+//! Decides which publishes a leader accepts and which it refuses (§4.8, §4.10).
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,7 @@ use crate::step::{Action, PublishedBlock, Terms};
 use crate::types::{Confirm, Offset, Session, SessionKind};
 
 impl Terms {
-    /// Reserves room for the message. If there is none, returns whether the refused message is
-    /// kept.
+    /// Reserves capacity for the message. If the message is refused, returns whether it is kept for dead-lettering.
     fn refuse(&mut self, message: &Message) -> Option<bool> {
         if self.refuses_batches && message.span() > 1 {
             return Some(false);
@@ -34,15 +33,15 @@ impl Terms {
     }
 }
 
-/// The publishes of one proposal while they are being decided.
+/// The working state while the publishes of one proposal are processed.
 struct Intake {
     session: Session,
     floor: u64,
     terms: Terms,
-    /// The session's entry, moved out of the table because that is also needed for origins.
+    /// The session's state. It is moved out of the table, which must stay borrowable for origins.
     taken: Taken,
     keys: Vec<(Key, u64)>,
-    /// Each with the last sequence number that its message occupies.
+    /// The origins of accepted messages, each with the last sequence number that its message occupies.
     arrivals: Vec<(Origin, u64)>,
     producers: BTreeSet<Bytes>,
     aborted: Vec<Note>,
@@ -51,7 +50,7 @@ struct Intake {
 }
 
 impl Leader {
-    /// Takes each sequence number once, in the order in which they were sent (§4.8).
+    /// Accepts each sequence number once, in the order of sending (§4.8).
     pub(super) fn publish(
         &mut self,
         (session, floor, mut prev): (Session, u64, u64),
@@ -77,10 +76,10 @@ impl Leader {
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
             let last = sequence.saturating_add(message.span() - 1);
             match intake.taken.look_up(sequence) {
-                // Below the floor: nobody waits for an answer.
+                // Below the floor: the publisher no longer waits for a reply.
                 Sequence::Settled => {}
                 Sequence::Taken => {
-                    // If it is not committed yet, it is confirmed with its entry.
+                    // An uncommitted publish is confirmed when its entry commits.
                     let committed = state.queue_state.sessions().get(&session);
                     if committed.is_some_and(|c| matches!(c.look_up(sequence), Sequence::Taken | Sequence::Settled)) {
                         let producer = intake.terms.senders.get(nth).and_then(|sender| sender.producer.as_ref());
@@ -112,12 +111,12 @@ impl Leader {
         }
     }
 
-    /// Appends a block unread if all of its messages are new and follow their predecessor.
+    /// Appends a block without decoding it, if all of its messages are new and none before them is missing.
     pub(super) fn publish_block(&mut self, published: PublishedBlock, state: &ReplicaState, out: &mut Vec<Action>) {
         let PublishedBlock { session, floor, prev, runs, block } = published;
         let taken = self.appended.enter(session, floor);
         let highest = taken.highest();
-        // A block that follows single messages would have to copy them, to keep the order.
+        // Blocks precede single messages in an entry, so a later block must be unpacked to keep the order.
         if runs.first().is_none_or(|(first, _)| *first <= highest)
             || prev > highest
             || !self.builder.messages.is_empty()
@@ -137,7 +136,7 @@ impl Leader {
         let (span, time) = (message.span(), state.wall.max(state.log.time()));
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
         let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
-        // Messages from a backup, and those that move between sites, were in a queue before, whatever their keys.
+        // Messages that are restored or moved between sites were accepted before, so their keys are not checked.
         let is_moved = session.kind != SessionKind::Restore && history.is_some();
         let is_new = session.kind != SessionKind::Restore && !is_moved;
         let is_known = |(nth, (key, _)): (usize, &(Key, u64))| match terms.queued.as_ref().filter(|_| nth == 0) {
@@ -202,15 +201,15 @@ impl Leader {
         self.producers.judge(producer, message.span(), message.envelope.transaction().map(|it| it.part))
     }
 
-    /// Whether the message from this position was taken before. The order says nothing here: a message that
-    /// was first refused or routed elsewhere may still arrive after later ones.
+    /// Whether the message from this origin was accepted before. A higher sequence proves nothing here: a message that
+    /// was first refused or routed elsewhere may arrive after later ones.
     fn has_arrived(&mut self, origin: &Origin) -> bool {
         let known = self.appended.enter_origin(origin.queue, origin.floor).look_up(origin.sequence);
         matches!(known, Sequence::Taken | Sequence::Settled)
     }
 
-    /// Adds origins, keys, producers and copied states to the entry that holds their messages, so that both are kept or
-    /// neither is.
+    /// Adds origins, keys, producers and copied states to the entry that holds their messages, so that they commit
+    /// atomically.
     fn record_identities(&mut self, intake: Intake) {
         let Intake { session, floor, terms, taken, keys, mut arrivals, producers, aborted, copied } = intake;
         *self.appended.enter(session, floor) = taken;

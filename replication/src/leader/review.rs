@@ -9,7 +9,7 @@ use crate::step::Action;
 use crate::types::{Index, Member, Moment};
 
 impl Leader {
-    /// For how long (µs) the oldest entry that this mirror lacks has existed.
+    /// The age of the oldest entry that this mirror lacks, in microseconds.
     pub(super) fn behind(&self, mirror: &Progress, state: &ReplicaState, now: Moment) -> u64 {
         match mirror.durable {
             Some(durable) if durable >= state.log.last().index => 0,
@@ -17,7 +17,7 @@ impl Leader {
         }
     }
 
-    /// Proposes the sets that the mirrors' progress calls for.
+    /// Proposes membership changes based on the mirrors' progress.
     pub(super) fn review(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.clone() else { return };
         let mut wanted = Members { isr: assignment.isr.clone(), trailing: assignment.trailing.clone() };
@@ -45,8 +45,8 @@ impl Leader {
             let takeover = if mutation::on(Mutation::JoinBelowTakeover) { Index(0) } else { self.takeover };
             let commit = state.queue_state.applied().index;
             if let Some(max_lag) = &assignment.max_lag {
-                // A copy that an earlier leader began is complete once it has the inherited log;
-                // one that this leader began, once it has the entry at `whole`.
+                // A rebuild that an earlier leader started is complete once the mirror has the inherited log. One that
+                // this leader started is complete at `complete_at`.
                 let needed = takeover.max(mirror.whole);
                 let near = mirror
                     .durable

@@ -1,4 +1,4 @@
-//! The bounds of the model: how often each thing may happen.
+//! The bounds of the model: the maximum count of each kind of event.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,9 +12,9 @@ pub(crate) struct Bound {
     pub(crate) settles: u8,
     /// Elections, on true or false suspicion of the leader.
     pub(crate) elections: u8,
-    /// Processes that end, with any suffix of their unsynced writes; each may start again.
+    /// Process crashes, each losing any suffix of the unsynced writes. A crashed process may restart.
     pub(crate) crashes: u8,
-    /// How many of these also lose their disk, while another member is intact.
+    /// The number of crashes that also lose the disk, while another member is intact.
     pub(crate) disks: u8,
     /// Messages of replicas, or requests to the catalog, that arrive twice.
     pub(crate) doubles: u8,

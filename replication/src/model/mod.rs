@@ -1,6 +1,6 @@
-//! Model checking of the protocol with stateright. It covers every interleaving of three replicas,
-//! their disks, the network and the catalog, up to a stated bound. The simulation tries long
-//! histories at random; the model checker tries everything that can happen in a few steps.
+//! Model checking of the protocol with stateright. Within a stated bound, it covers every interleaving of three
+//! replicas, their disks, the network and the catalog. The simulation samples long histories at random, whereas the
+//! model checker explores all short ones.
 //!
 //! `WARREN_MODEL=messages=2,elections=1,…` checks other bounds (separated by `;`), and
 //! `WARREN_MODEL=large` checks all of [`LARGE`] (`make model`).
@@ -79,7 +79,7 @@ pub(crate) struct Verdict {
     pub(crate) unique: usize,
     depth: usize,
     seconds: f64,
-    /// The broken property, what exactly was wrong, and the steps that led to it.
+    /// The violated property, the details, and the steps that led to the violation.
     pub(crate) violation: Option<(&'static str, String, Vec<Step>)>,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn check(bound: &Bound, mutation: Option<Mutation>) -> Verdict {
     }
 }
 
-/// Fails with the shortest sequence of steps that breaks a promise.
+/// Panics with the shortest sequence of steps that violates a guarantee, if there is one.
 fn holds(bound: &Bound) {
     let verdict = check(bound, None);
     if let Some((property, what, steps)) = verdict.violation {
@@ -142,7 +142,7 @@ fn promises_hold_in_every_interleaving() {
     }
 }
 
-/// Checks that the oracle notices when rules of lossy plans are broken.
+/// Checks that the oracle detects broken rules of plans that allow loss.
 #[test]
 fn a_takeover_that_costs_too_much_is_noticed() {
     let bound: Bound = "messages=2,elections=1,minimum=1,lag=1,nodes=2".parse().unwrap();

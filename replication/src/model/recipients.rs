@@ -10,9 +10,9 @@ use crate::mutation::{self, Mutation};
 use crate::recipients::{Recipients, Recorder};
 use crate::types::{Boot, Incarnation, Index, NodeId, Process};
 
-/// The most notes in the log.
+/// The maximum number of notes in the log.
 const NOTES: usize = 3;
-/// The most changes of the in-sync set.
+/// The maximum number of changes of the in-sync set.
 const ASSIGNMENTS: usize = 2;
 
 fn process(number: u64) -> Process {

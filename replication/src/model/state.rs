@@ -1,12 +1,12 @@
-//! A state of the model: replicas, disks, messages in flight, the catalog, the events so far, and
-//! the promises as predicates over all this.
+//! A state of the model: the replicas, disks, messages in flight, catalog and event counts. The guarantees are
+//! predicates over this state.
 //!
-//! These measures keep the number of states small:
+//! These measures keep the state space small:
 //!
-//! - Messages to different processes have no order among each other.
-//! - Of the catalog's history, only the part counts that some node still has to apply.
-//! - A sync is a step of its own only while a crash may still come. Otherwise only its answer shows
-//!   when a write is on disk, and that may be late anyway.
+//! - Messages to different processes are unordered.
+//! - Only the part of the catalog's history that some node has yet to apply is hashed.
+//! - A sync is a separate step only while a crash is still possible. Otherwise its only observable effect is the
+//!   completion, which may be delayed anyway.
 //! - Every part is shared, and hashed once when it changes. States are compared by these hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +41,7 @@ pub(crate) struct Shared<T> {
 
 impl<T: Hash> Shared<T> {
     pub(super) fn new(value: T) -> Self {
-        // The keys of this hasher are always the same, which is needed to find paths again by their
-        // hashes.
+        // This hasher has fixed keys, which stateright needs to reconstruct paths from hashes.
         let mut hasher = DefaultHasher::new();
         value.hash(&mut hasher);
         Self { hash: hasher.finish(), value: Arc::new(value) }
@@ -118,7 +117,7 @@ impl InFlight {
     }
 }
 
-/// The promise of §2 that was broken.
+/// The guarantee of §2 that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Promise {
     /// 1, 9: a member that may lead lacks committed entries.
@@ -147,7 +146,7 @@ pub(super) struct Spent {
     pub(super) doubled: u8,
     pub(super) overtaken: u8,
     pub(super) ticked: u8,
-    /// The epoch to which the publisher has sent everything again.
+    /// The last epoch in which the publisher has resent all messages.
     pub(super) resent: Epoch,
 }
 
@@ -163,7 +162,7 @@ pub(crate) struct State {
     /// How many states of the catalog each node has applied.
     pub(super) applied: Vec<usize>,
     pub(super) oracle: Shared<Oracle>,
-    /// By epoch: what the election of an unclean leader may lose, until one leads.
+    /// By epoch: the loss that an unclean election allows, until an elected replica leads.
     pub(super) unclean: BTreeMap<Epoch, Allowed>,
     pub(super) spent: Spent,
     pub(super) violation: Option<Arc<(Promise, String)>>,
@@ -177,7 +176,7 @@ impl Hash for State {
         self.unclean.hash(hasher);
         self.spent.hash(hasher);
         self.catalog.registered.hash(hasher);
-        // States of the catalog that everybody has applied do not matter.
+        // Catalog states that all nodes have applied are irrelevant.
         let all = self.catalog.history.len();
         for (node, applied) in self.nodes.iter().zip(&self.applied) {
             node.replica.as_ref().map(|_| all - applied).hash(hasher);
@@ -282,11 +281,11 @@ impl State {
         }
     }
 
-    /// Promise 1 in its strictest form: every member that the catalog might elect has everything
-    /// committed on its disk, whether the node is running or not.
+    /// Checks guarantee 1 in its strictest form: every electable member has all committed entries on its disk, whether
+    /// or not its node is running.
     pub(super) fn check_members(&mut self) {
         if !self.unclean.is_empty() {
-            // An unclean leader was elected. What it lacks is lost as soon as it leads.
+            // An unclean leader was elected. The entries that it lacks are lost as soon as it leads.
             return;
         }
         let now = self.catalog.now();

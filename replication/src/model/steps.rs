@@ -18,9 +18,9 @@ use warren_message::Message;
 /// One step. The loss of a message needs none: the message never arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A message arrives. It will arrive again unless this is the `last` time.
+    /// A message arrives. Unless `last` is set, it will arrive again.
     Deliver { nth: usize, last: bool, message: Shared<InFlight> },
-    /// What the node has written is on its disk.
+    /// The node's writes reach its disk.
     Sync(usize),
     /// The node applies the next change of the catalog.
     Apply(usize),
@@ -33,15 +33,16 @@ pub(crate) enum Step {
     Tick(usize),
     /// The catalog elects a leader, while these nodes are believed to be alive.
     Elect { live: Vec<usize> },
-    /// No live member has everything, so the longest log of these nodes leads (§6.3).
+    /// An unclean election among these nodes, because no live member has all committed entries. The longest log wins
+    /// (§6.3).
     ElectUnclean { live: Vec<usize> },
-    /// The process ends.
+    /// The process crashes.
     Crash { node: usize, loss: Loss },
     /// A new process starts.
     Start(usize),
 }
 
-/// What a node loses of its disk when its process ends.
+/// The data that a node loses in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// Nothing. The operating system has the writes, but may still lose them in a power failure.
@@ -265,7 +266,7 @@ impl State {
             while let Some(action) = queue.pop_front() {
                 match action {
                     Action::Write(write) => node.disk.write(write),
-                    // The store answers immediately, with what is on its disk.
+                    // The store replies immediately, with the entries on its disk.
                     Action::Read { reader, first, .. } => {
                         let entries = node.disk.read(first, 8);
                         let mut more = Vec::new();
@@ -295,7 +296,7 @@ impl State {
                 Action::Leading => {
                     if let Some(replica) = &node.replica {
                         let mut oracle = self.oracle.clone();
-                        // The elected replica may have ended before it could lead.
+                        // The elected replica may have crashed before it could lead.
                         let later = self.unclean.split_off(&replica.known_epoch().next());
                         if let Some((elected, allowed)) = std::mem::replace(&mut self.unclean, later).pop_last() {
                             let cost = oracle.change(|oracle| oracle.on_unclean(elected, replica, allowed));
@@ -382,8 +383,8 @@ impl State {
         self.step(nth, NOW, Event::Assigned(assignment));
     }
 
-    /// Publishes as an entry node does: in order, and everything again in a new epoch. It never
-    /// hears of a confirm, so the leader must recognize the messages.
+    /// Publishes like an entry node: in order, resending everything in a new epoch. Confirms never arrive, so the
+    /// leader must deduplicate.
     fn publish(&mut self, nth: usize, messages: u8) {
         let epoch = self.nodes[nth].replica.as_ref().map_or(Epoch(0), Replica::known_epoch);
         let first = if epoch > self.spent.resent { 1 } else { u64::from(messages) };
@@ -419,15 +420,15 @@ impl State {
             }
         });
         self.spent.disks += u8::from(loss == Loss::Disk);
-        // Messages to a process are lost with its connections. If a node loses its disk, its
-        // requests to be in sync are lost too, as promise 1 requires.
+        // Messages to a process are lost with its connections. If a node loses its disk, its catalog requests are lost
+        // too, as guarantee 1 requires.
         self.messages.retain(|(from, to), _| match to {
             Some(to) => *to != process,
             None => loss != Loss::Disk || *from != process,
         });
     }
 
-    /// Starts a new process, which is registered before it answers anybody (§1).
+    /// Starts a new process, which is registered before it replies to any request (§1).
     fn start(&mut self, nth: usize, bound: &Bound) {
         let verdict = self.nodes[nth].change(|node| {
             node.process.boot = node.process.boot.next();

@@ -1,10 +1,9 @@
-//! Compacted entries (§3): a replica stores an entry anew without the bodies of settled messages.
-//! Position, time, records and number of messages stay as the leader encoded them, so a replay
-//! gives the same state at every index. A removed message still has its offset, and is live until
-//! its settle is applied; only its body is gone.
+//! Compacted entries (§3). A replica may rewrite an entry without the bodies of settled messages. The position, time,
+//! records and message count stay as the leader encoded them, so a replay yields the same state at every index. A
+//! removed message keeps its offset, and is live until its settle is applied.
 //!
-//! After the records come the runs of messages that are left: the number of runs, then for each run
-//! the number of removed messages before it and its own length.
+//! The records are followed by the runs of remaining messages: the number of runs, then for each run the number of
+//! removed messages before it and its length.
 
 use std::ops::Range;
 
@@ -16,7 +15,7 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::ranges::RangeSet;
 use crate::types::Offset;
 
-/// The runs of messages that a compacted entry has left, and the position after their encoding.
+/// Decodes the runs of messages that remain in a compacted entry. Also returns the byte position after them.
 pub(super) fn left(entry: &Bytes, records: usize, messages: u32) -> Result<(Vec<(u32, u32)>, usize), Malformed> {
     let mut reader = Reader::new(entry.get(records..).ok_or(Malformed("cut short"))?);
     let count = reader.count(2)?;
@@ -45,7 +44,7 @@ pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordEr
     let (mut kept, mut drops) = (Vec::new(), false);
     head.rows(entry, |nth, row| {
         let offset = head.first_offset.0.saturating_add(u64::from(nth));
-        // A batch stays whole while any of its messages is live.
+        // A batch is kept entirely while any of its messages is live.
         if live.first_from(offset).is_none_or(|first| first - offset >= u64::from(row.span())) {
             drops = true;
             return;
@@ -64,11 +63,11 @@ pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordEr
 /// Key compaction's decision about a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit {
-    /// It stays.
+    /// Keep the message.
     Keep,
-    /// It is removed.
+    /// Remove the message.
     Remove,
-    /// The batch gets this body, which has only some of its records.
+    /// Replace the batch's body with one that has only some of its records.
     ReplaceBody(Bytes),
 }
 
@@ -100,7 +99,7 @@ fn add_run(runs: &mut Vec<(u32, u32)>, nth: u32, span: u32) {
     }
 }
 
-/// Encodes the entry with only the messages `kept`, which occupy the runs `stays`.
+/// Encodes the entry with only the messages `kept`, which occupy the runs `kept_runs`.
 fn encode(entry: &Bytes, head: &Head, stays: &[(u32, u32)], kept: &[Message]) -> Result<Bytes, Malformed> {
     let mut out = BytesMut::with_capacity(head.records + kept.iter().map(block::max_size).sum::<usize>() + 16);
     out.put_slice(entry.get(..head.records).ok_or(Malformed("cut short"))?);

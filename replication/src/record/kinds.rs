@@ -19,7 +19,7 @@ pub enum Record {
     Publish {
         /// The publisher's session.
         session: Session,
-        /// Nothing below it will be sent again.
+        /// The session's floor: no lower sequence will be resent.
         floor: u64,
         /// Their sequences in order, as inclusive ranges.
         runs: Vec<(u64, u64)>,
@@ -28,7 +28,7 @@ pub enum Record {
     Refuse {
         /// The publisher's session.
         session: Session,
-        /// Nothing below it will be sent again.
+        /// The session's floor: no lower sequence will be resent.
         floor: u64,
         /// Their sequences in order, as inclusive ranges.
         runs: Vec<(u64, u64)>,
@@ -36,39 +36,38 @@ pub enum Record {
         /// dead-lettered.
         kept: bool,
     },
-    /// The queue already had these messages, by their deduplication key, origin or named producer. The
-    /// publishes are confirmed, and nothing else happens.
+    /// These publishes are duplicates by deduplication key, origin or named producer. They are confirmed, but not
+    /// stored.
     Duplicate {
         /// The offset of the first original, if a named producer repeats it. Only in storage format 3.
         offset: Option<Offset>,
         /// The publisher's session.
         session: Session,
-        /// Nothing below it will be sent again.
+        /// The session's floor: no lower sequence will be resent.
         floor: u64,
         /// Their sequences in order, as inclusive ranges.
         runs: Vec<(u64, u64)>,
     },
-    /// A link brought these messages from a queue of another site, and this queue has them. They
-    /// are not taken again.
+    /// These messages have arrived over a link from a queue of another site, and will not be accepted again.
     Arrived {
         /// The queue at the other site.
         queue: RemoteQueue,
-        /// Nothing below it will be sent from there again.
+        /// No lower position will be resent from that queue.
         floor: u64,
-        /// Their places in that queue, from 1, as inclusive ranges.
+        /// Their positions in that queue, counted from 1, as inclusive ranges.
         runs: Vec<(u64, u64)>,
     },
-    /// Messages with these deduplication keys were taken. Each key keeps out others for a certain
-    /// time.
+    /// Messages with these deduplication keys were accepted. Until a key expires, other messages with it are
+    /// duplicates.
     Keys {
-        /// Each key, and until when it holds (milliseconds since 1970).
+        /// Each key with its expiry time, in milliseconds since 1970.
         keys: Vec<(Key, u64)>,
         /// The maximum number of keys that the queue remembers.
         most: u32,
     },
     /// These messages are settled permanently.
     Settle {
-        /// Why.
+        /// The reason.
         reason: SettleReason,
         /// Inclusive offset ranges.
         ranges: Vec<(u64, u64)>,
@@ -79,8 +78,8 @@ pub enum Record {
         /// Offsets with delivery counts.
         offsets: Vec<(Offset, u32)>,
     },
-    /// Only links of this site may get these messages, until the site settles them or gives them
-    /// back. This counts for messages that are live and not reserved yet.
+    /// Only links of this site may receive these messages, until the site settles or returns them. The record applies
+    /// only to messages that are live and not reserved yet.
     Reserve {
         /// The site.
         site: Bytes,
@@ -268,8 +267,7 @@ impl Record {
     }
 }
 
-/// Writes inclusive ranges, not necessarily ascending, by the start of each and the distance to its
-/// end.
+/// Writes inclusive ranges, in any order, each as its start and the distance to its end.
 fn put_runs(out: &mut BytesMut, runs: &[(u64, u64)]) {
     out.put_varint(runs.len() as u64);
     for (first, last) in runs {
@@ -295,7 +293,7 @@ pub(crate) fn push_run(runs: &mut Vec<(u64, u64)>, value: u64) {
     push_runs(runs, (value, value));
 }
 
-/// The same for an inclusive range.
+/// Like [`push_run`], for an inclusive range.
 pub(crate) fn push_runs(runs: &mut Vec<(u64, u64)>, (first, last): (u64, u64)) {
     match runs.last_mut() {
         Some((_, end)) if *end + 1 == first => *end = last,

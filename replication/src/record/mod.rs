@@ -1,7 +1,7 @@
-//! Log entries and their encoding (§3). An entry holds what one turn of the shard gathered for the
-//! queue: one (epoch, index) and any number of records. The leader encodes it once. The same bytes
-//! are sent, stored and read back, and messages are slices of them. If an older live message keeps a
-//! long log of settled ones, a replica stores entries anew without these: [`compact()`].
+//! Log entries and their encoding (§3). An entry holds the records that one turn of the shard produced for the queue,
+//! under one (epoch, index). The leader encodes it once. The same bytes are sent, stored and read back, and messages
+//! are slices of them. If an old live message pins a long log of settled messages, a replica rewrites the entries
+//! without them: see [`compact()`].
 //!
 //! ```text
 //!  0 crc32c of all that follows     u32
@@ -48,19 +48,19 @@ const EXPIRING: u8 = 1;
 /// too far. Earlier releases write 0 and ignore these bits.
 const DISTANCE_SHIFT: u32 = 1;
 
-/// Why bytes are not an entry.
+/// An error from decoding an entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The bytes are not what was written: fetch the entry again (§5.4).
+    /// The checksum does not match. The entry must be fetched from another replica (§5.4).
     #[error("entry fails its checksum")]
     Checksum,
     /// An intact entry with this index was found in the place of another one.
     #[error("entry {0} is stored in the place of another one")]
     Misplaced(Index),
-    /// Written by a version that this one does not know.
+    /// The format is unknown.
     #[error("entry format {0} is not known here")]
     Format(u8),
-    /// Not an entry at all, or cut short.
+    /// The bytes are truncated or invalid.
     #[error("entry is malformed: {0}")]
     Malformed(&'static str),
 }
@@ -131,7 +131,7 @@ impl Entry {
         matches!(self.records.first(), Some(Record::EpochStart { unclean: true, .. }))
     }
 
-    /// No message up to this entry has a higher timestamp (§3). The result never falls along a log.
+    /// An upper bound for the timestamps of all messages up to this entry (§3). It never decreases along a log.
     #[must_use]
     pub fn max_timestamp(&self) -> u64 {
         let noted = self.records.iter().rev().find_map(|record| match record {
@@ -161,7 +161,8 @@ impl Entry {
         Self::encode_with_blocks(layout, (position, first_offset, time, Index(0)), records, &[], messages)
     }
 
-    /// The same, with the commit index, and with blocks before the messages. These require [`Layout::Block`].
+    /// Like [`Self::encode`], with the commit index, and with blocks before the messages. Blocks require
+    /// [`Layout::Block`].
     pub(crate) fn encode_with_blocks(
         layout: Layout,
         (position, first_offset, time, committed): (Position, Offset, u64, Index),
@@ -311,7 +312,7 @@ struct Head {
     time: u64,
     expiring: bool,
     committed: Index,
-    /// The messages that a compacted entry has left: the first message and the length of each run.
+    /// The messages that remain in a compacted entry: the first message and the length of each run.
     left: Option<Vec<(u32, u32)>>,
     /// The positions where the records end and where the messages begin.
     records: usize,

@@ -15,24 +15,24 @@ use crate::types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset
 /// The state of a mirror, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MirrorState {
-    /// Not in contact.
+    /// The link to the mirror is down.
     Unreachable,
-    /// It waits until an operator allows a new copy (§5.3).
+    /// The mirror waits for an operator to allow its rebuild (§5.3).
     Waiting,
     /// The leader looks for the last entry that both logs share.
     Comparing,
-    /// A checkpoint replaces its copy.
+    /// The mirror is installing a checkpoint.
     Installing,
-    /// It receives the entries that it lacks.
+    /// The mirror is receiving the entries that it lacks.
     CatchingUp,
-    /// It has all entries.
+    /// The mirror has all entries.
     Current,
 }
 
-/// A mirror as its leader sees it, for status.
+/// The status of a mirror, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MirrorStatus {
-    /// Which node.
+    /// The mirror's node.
     pub node: NodeId,
     /// Its durable index as reported in this epoch.
     pub durable: Option<Index>,
@@ -40,9 +40,9 @@ pub struct MirrorStatus {
     pub in_sync: bool,
     /// Its replication state.
     pub state: MirrorState,
-    /// For how long (µs) the oldest entry that it has not confirmed has been waiting.
+    /// The age of the oldest entry that it has not acknowledged, in microseconds.
     pub behind: u64,
-    /// How far it is behind what was confirmed to publishers, if its plan allows that (§4.2).
+    /// The confirmed data that it lacks, if the plan allows a lag (§4.2).
     pub lag: Option<Lag>,
 }
 
@@ -59,8 +59,8 @@ impl Replica {
         self.state.assignment.as_ref()
     }
 
-    /// The offset after its last message, if the copy is whole and ends before this epoch. It then
-    /// shows what existed before the epoch's leader took over, unless that leader has rebuilt it.
+    /// The offset after the last message, if the replica is complete, its log ends before this epoch, and that epoch's
+    /// leader has not rebuilt it. The offset then shows which messages existed before the takeover.
     #[must_use]
     pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
         let log = &self.state.log;
@@ -74,14 +74,14 @@ impl Replica {
         &self.state.queue_state
     }
 
-    /// The highest catalog version with which a leader has addressed this copy. Older states of the
-    /// catalog must not delete it (§6.6).
+    /// The highest catalog version that this replica has received from a leader. Older states of the catalog must not
+    /// delete the replica (§6.6).
     #[must_use]
     pub fn told(&self) -> Version {
         self.state.told
     }
 
-    /// The highest epoch that this replica has heard of.
+    /// The highest epoch that this replica has seen.
     #[must_use]
     pub fn known_epoch(&self) -> Epoch {
         self.state.known
@@ -109,7 +109,7 @@ impl Replica {
         self.is_quiet() && self.state.has_settled_log()
     }
 
-    /// Whether something is proposed or appended, and not applied yet.
+    /// Whether any proposal or appended entry is not applied yet.
     #[must_use]
     pub fn has_uncommitted(&self) -> bool {
         let gathers = matches!(&self.role, Role::Leader(leader) if leader.is_gathering());
@@ -129,14 +129,14 @@ impl Replica {
         self.state.log.base()
     }
 
-    /// The damaged part of its copy (§5.4).
+    /// The damage to this replica, if any (§5.4).
     #[must_use]
     pub fn damage(&self) -> Option<Damage> {
         self.state.damage()
     }
 
-    /// The place of the first damaged entry among those that were read from index `first` on: its checksum, index or
-    /// epoch is wrong (§5.4). The reader must report it with [`Event::Damaged`](crate::step::Event::Damaged).
+    /// The position in `entries`, which were read from index `first` on, of the first entry with a wrong checksum,
+    /// index or epoch (§5.4). The caller must report it with [`Event::Damaged`](crate::step::Event::Damaged).
     #[must_use]
     pub fn first_damaged(&self, first: Index, entries: &[Bytes]) -> Option<usize> {
         self.state.first_damaged(first, entries)
@@ -148,7 +148,7 @@ impl Replica {
         self.state.disk.durable()
     }
 
-    /// Whether a write counts as durable as soon as the store has taken it (§5.7).
+    /// Whether a write counts as durable as soon as the store has accepted it (§5.7).
     #[must_use]
     pub fn counts_received(&self) -> bool {
         self.state.counts_received()
@@ -229,8 +229,8 @@ impl Replica {
         self.state.disk.issued()
     }
 
-    /// Whether a pass of key compaction may begin: the copy is whole and intact, nothing else rewrites it, and the write
-    /// with this ordinal can be read back.
+    /// Whether a pass of key compaction may start: the replica is complete and undamaged, no other compaction is
+    /// running, and the write with this ordinal can be read back.
     #[must_use]
     pub fn may_rewrite(&self, after: u64) -> bool {
         let is_intact = self.state.log.is_whole() && self.state.damage().is_none();

@@ -48,10 +48,10 @@ impl Replica {
         }
     }
 
-    /// Replaces a damaged checkpoint in the store with one of the state in memory, and releases no entry.
+    /// Replaces a damaged checkpoint in the store with a new one from memory, without releasing entries.
     ///
-    /// Does nothing if the replica is lost, because a valid checkpoint would hide that from the next process, or if
-    /// its state is ahead of the disk, in which case a checkpoint is already being written.
+    /// Does nothing if the replica is lost, because a valid checkpoint would hide the loss from the next process. Also
+    /// does nothing if the state is ahead of the disk, in which case a checkpoint is already being written.
     pub fn rewrite_checkpoint(&mut self, clock: Clock, out: &mut Vec<Action>) {
         if !self.state.damaged.is_lost() && self.commit() <= self.durable() {
             let now = self.at(clock);

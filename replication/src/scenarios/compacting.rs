@@ -1,4 +1,4 @@
-//! Compaction: old entries are stored anew without the bodies of settled messages (§3).
+//! Compaction: old entries are rewritten without the bodies of settled messages (§3).
 
 use proptest::prelude::*;
 
@@ -123,7 +123,7 @@ fn kept_by_one() -> Node {
     node
 }
 
-/// The same, up to the first read of the compaction.
+/// Like `kept_by_one`, advanced to the first read of the compaction.
 fn about_to_read() -> (Node, Action) {
     let mut node = twenty();
     let actions =

@@ -1,4 +1,4 @@
-//! What a replica does about entries that it cannot read (§5.4).
+//! Detection and repair of unreadable entries (§5.4).
 
 use super::*;
 use crate::types::Damage;
@@ -44,8 +44,8 @@ fn told(mut event: Event, damage: Option<Damage>) -> Event {
     event
 }
 
-/// §5.4: a flipped bit costs one entry, which any other replica gives back. Until then nothing from
-/// there on is reported as durable.
+/// §5.4: a flipped bit damages one entry, which any other replica can supply. Until then, no entry from there on is
+/// reported as durable.
 #[test]
 fn a_damaged_entry_comes_back_from_any_other_replica() {
     let [one, two, three, four] = log();
@@ -58,7 +58,7 @@ fn a_damaged_entry_comes_back_from_any_other_replica() {
     let asked = mirror.pass(Settings::default().resend);
     assert_eq!(fetched(&asked), [(B, at(1, 2), 2), (C, at(1, 2), 2)]);
 
-    // A replica that holds the position answers, whatever its role. Another one does not.
+    // A replica that has the position replies, regardless of its role. A replica without it does not.
     let mut holder = found(&[one.clone(), two.clone()]);
     let read = holder.hear(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
     assert!(read.contains(&Action::Read { reader: NodeId(B), first: Index(2), max_bytes: 1 << 20 }));
@@ -69,7 +69,7 @@ fn a_damaged_entry_comes_back_from_any_other_replica() {
     let read = stranger.hear(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
     assert!(!read.iter().any(|action| matches!(action, Action::Read { .. })));
 
-    // The answer is checked, and counts once it is on disk.
+    // The reply is verified, and counts once it is on disk.
     assert_eq!(mirror.hear(process(C), MirrorMessage::Fetched { entries: vec![entry(2, 2, 1, &[9])] }), []);
     let back = mirror.hear(process(C), message);
     assert_eq!(back, [Action::Write(Write::Rewrite { entries: vec![(Index(2), two)], over: None })]);
@@ -103,7 +103,7 @@ fn a_repaired_entry_from_before_the_checkpoint_does_not_replace_a_later_one() {
     assert_eq!((mirror.replica.damage(), mirror.replica.queue_state().live().len()), (None, 4));
 }
 
-/// §5.4: an intact entry with another index or epoch is damage, at the start and on a read.
+/// §5.4: an intact entry with the wrong index or epoch is damage, both at startup and on a read.
 #[test]
 fn a_misplaced_or_stale_entry_is_damage() {
     let [one, two, three, four] = log();
@@ -124,7 +124,7 @@ fn a_misplaced_or_stale_entry_is_damage() {
     }
 }
 
-/// §5.4 †: a process with a damaged copy never leads, however it came to be elected.
+/// §5.4 †: a process with a damaged replica never leads, even if it is elected.
 #[test]
 pub(crate) fn a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resigns() {
     let [one, two, three, four] = log();
@@ -141,18 +141,18 @@ pub(crate) fn a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resign
     assert_eq!(fetched(&actions), [(B, at(1, 2), 2), (C, at(1, 2), 2)]);
 }
 
-/// §5.4 †: if it is not known which entries were there, the copy must leave the sets before it
-/// drops anything. The last copy that could lead never does.
+/// §5.4 †: a replica that cannot identify its missing entries must leave the sets before it drops anything. The last
+/// replica that could lead never leaves them.
 #[test]
 pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
     let [one, two, ..] = log();
     let mut mirror = found(&[one, flipped(&two)]);
     let lost = damage(2, true);
     assert_eq!(mirror.replica.damage(), lost);
-    // The catalog knows of the damage, but has kept the copy as the last one.
+    // The catalog knows of the damage, but has kept the replica because it is the last one.
     mirror.step(told(assigned(1, 2, process(B), &[A], 1), lost));
     assert_eq!(mirror.append(1, at(1, 1), 1, vec![two.clone()]), []);
-    // The copy no longer counts, but the leader may not know that yet.
+    // The replica has left the sets, but the leader may not know that yet.
     mirror.step(told(assigned(1, 3, process(B), &[B], 1), lost));
     let late = |version| MirrorMessage::Append {
         epoch: Epoch(1),
@@ -170,7 +170,7 @@ pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
     assert_eq!(reported(&mirror.persist()), [(1, 2)]);
 }
 
-/// §5.4: a damaged checkpoint means that the whole copy is lost.
+/// §5.4: a damaged checkpoint means that the whole replica is lost.
 #[test]
 fn a_damaged_checkpoint_is_a_lost_copy() {
     let mut recovery = Recovery::new(QueueId(1), Epoch(1), Some(Bytes::from_static(b"nonsense"))).unwrap();
@@ -182,7 +182,7 @@ fn a_damaged_checkpoint_is_a_lost_copy() {
     assert!(matches!(actions[..], [Action::Write(Write::Install { .. }), Action::Send { .. }]) && diverged(&actions));
 }
 
-/// §5.4 †: what a lost copy has reported to the leader does not count for the next copy.
+/// §5.4 †: reports from a lost replica do not count for its replacement.
 #[test]
 fn a_leader_forgets_what_was_reported_of_a_lost_copy() {
     let mut leader = Bench::leader(&[A, B], 1);
@@ -201,7 +201,7 @@ fn a_leader_forgets_what_was_reported_of_a_lost_copy() {
     assert_eq!(proposed(&leader.hear(process(B), durable(2))), [[A, B]]);
 }
 
-/// §5.4: a damaged entry that nobody needs is released, not waited for.
+/// §5.4: a damaged entry that is no longer needed is released instead of repaired.
 #[test]
 fn damage_before_all_live_messages_is_released() {
     let settle = [Record::Settle { ranges: vec![(0, 1)], reason: SettleReason::Acked }];

@@ -1,10 +1,9 @@
-//! What a leader counts, confirms and proposes to the catalog (§4).
+//! The leader's commits, confirms and membership proposals (§4).
 
 use super::*;
 use crate::entry_builder::PAUSE;
 
-/// §4.1: acknowledgements wait a little to share an fsync, but not forever. Nothing else waits
-/// while no entry is in flight.
+/// §4.1: acknowledgements wait briefly to share an fsync. Other proposals do not wait while no entry is in flight.
 #[test]
 fn acknowledgements_alone_wait_for_company() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
@@ -20,7 +19,7 @@ fn acknowledgements_alone_wait_for_company() {
     assert!(appended(&bench.propose(settle(SettleReason::Purged))), "a client waits for this one");
 }
 
-/// §4.1: proposals that come while an entry is in flight share the next one, if that is soon.
+/// §4.1: proposals that arrive while an entry is in flight share the next entry, if the commit is expected soon.
 #[test]
 fn small_entries_wait_for_the_one_before_them() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
@@ -132,7 +131,7 @@ fn unclean_leader() -> (Bench, Vec<Action>) {
     (leader, actions)
 }
 
-/// §6.3: mirrors learn from the mark that their applied entries may be void.
+/// §6.3: the marker shows mirrors that their applied entries may have been dropped.
 #[test]
 pub(crate) fn an_unclean_leader_marks_its_first_entry() {
     let first = unclean_leader().1.into_iter().find_map(|action| match action {
@@ -150,8 +149,8 @@ pub(crate) fn a_mirror_joins_an_unclean_leader_only_with_its_first_entry() {
     assert_eq!(proposed(&leader.durable(B, 2, 1)), [[A, B]]);
 }
 
-/// §6.5: a member that others have removed may be shutting down. It is not proposed again immediately,
-/// since commits would wait for it.
+/// §6.5: a member that the leader did not remove itself may be shutting down. It is not proposed again immediately,
+/// because commits would wait for it.
 #[test]
 fn a_member_that_others_took_out_is_not_asked_for_at_once() {
     let mut leader = Bench::leader(&[A, B], 1);
@@ -163,7 +162,7 @@ fn a_member_that_others_took_out_is_not_asked_for_at_once() {
     assert_eq!(proposed(&leader.pass(1)), [[A, B]]);
 }
 
-/// §4.3 †: only a higher (epoch, version) ends a proposal; it is repeated until then.
+/// §4.3 †: a proposal is repeated until a higher (epoch, version) resolves it.
 #[test]
 fn a_proposal_is_repeated_until_a_higher_version_is_applied() {
     let mut leader = Bench::leader(&[A], 1);
@@ -216,8 +215,8 @@ pub(crate) fn a_durable_index_of_an_older_epoch_does_not_count() {
     assert_eq!(committed(&bench.durable(B, 2, 2)).len(), 1);
 }
 
-/// §6.6: what a mirror reported about an earlier copy, which it may have dropped since, does not
-/// count for the present one.
+/// §6.6: a mirror's report about an earlier replica, which it may have dropped since, does not count for the current
+/// one.
 #[test]
 pub(crate) fn a_report_of_an_earlier_copy_does_not_count() {
     let replicas = |version, nodes: &[u64]| match assigned(1, version, process(A), &[A, B], 1) {
@@ -277,7 +276,7 @@ pub(crate) fn a_leader_whose_disk_stalls_resigns_for_good() {
     assert!(leader.replica.is_leading());
 }
 
-/// §5.1: fencing, both ways.
+/// §5.1: fencing, on both the mirror and the leader.
 #[test]
 fn an_older_leader_is_fenced_and_a_fenced_leader_stops() {
     let mut mirror = Bench::empty();
@@ -337,8 +336,8 @@ fn serve(bench: &mut Bench, log: &mut Vec<Bytes>, mut actions: Vec<Action>) -> u
     sent
 }
 
-/// §5.3: an out-of-sync mirror gets a small window for committed entries, but is still sent more
-/// than comes in.
+/// §5.3: an out-of-sync mirror gets a small window for committed entries, but still receives them faster than new ones
+/// are appended.
 #[test]
 fn a_mirror_that_catches_up_leaves_the_queue_its_speed_and_gains_on_it() {
     let settings = Settings { catch_up_bytes: 1, catch_up_percent: 200, batch_bytes: 1, read_bytes: 1, ..prompt() };

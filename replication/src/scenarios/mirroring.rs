@@ -1,4 +1,4 @@
-//! What a mirror stores, drops and reports (§5).
+//! How a mirror stores, truncates and reports entries (§5).
 
 use super::*;
 use crate::checkpoint::Checkpoint;
@@ -29,7 +29,7 @@ fn what_was_found_at_start_counts_only_after_it_is_synced_again() {
     assert_eq!(reported(&mirror.persist()), [(1, 1)]);
 }
 
-/// §5.2 †: a mirror believes no commit index beyond the part of its log that is known to match.
+/// §5.2 †: a mirror caps the commit index at the end of the part of its log that is known to match.
 #[test]
 pub(crate) fn a_commit_index_is_believed_no_further_than_the_logs_match() {
     let mut mirror = Bench::empty();
@@ -56,7 +56,7 @@ pub(crate) fn a_conflicting_tail_is_dropped_and_nothing_is_reported_before_that_
     assert_eq!(reported(&mirror.persist()), [(2, 2)]);
 }
 
-/// §5.2: an entry of a late, reordered append must not cut off what follows it.
+/// §5.2: a delayed, reordered append must not truncate later entries.
 #[test]
 fn a_late_append_cuts_nothing_off() {
     let mut mirror = Bench::empty();
@@ -67,8 +67,8 @@ fn a_late_append_cuts_nothing_off() {
     assert_eq!(mirror.replica.last(), at(1, 2));
 }
 
-/// §5.2: applied entries are never undone. If the leader has committed other entries there, the operator is
-/// notified, and the copy is left alone until it is set aside.
+/// §5.2: applied entries are never undone. If the leader has committed other entries in their place, the operator is
+/// notified, and the log stays unchanged until it is set aside.
 #[test]
 fn a_conflict_with_committed_entries_is_reported() {
     let mut mirror = Bench::empty();
@@ -82,7 +82,7 @@ fn a_conflict_with_committed_entries_is_reported() {
     assert_eq!(mirror.replica.last(), at(1, 1));
 }
 
-/// §5.4: an entry that fails its checksum is not stored but asked for again.
+/// §5.4: an entry that fails its checksum is not stored, and is requested again.
 #[test]
 fn a_damaged_entry_is_asked_for_again() {
     let mut mirror = Bench::empty();
@@ -94,12 +94,12 @@ fn a_damaged_entry_is_asked_for_again() {
     assert_eq!(reported(&mirror.persist()), [(1, 1)]);
 }
 
-/// What a leader sends to a mirror whose log ends before the leader's base.
+/// The message that a leader sends to a mirror whose log ends before the leader's base.
 pub(super) fn install() -> MirrorMessage {
     install_in(1)
 }
 
-/// The same from the leader of this epoch. All committed entries are of epoch 1.
+/// Like [`install`], from the leader of this epoch. All committed entries are of epoch 1.
 fn install_in(epoch: u64) -> MirrorMessage {
     let settings = Settings { checkpoint_entries: 2, ..prompt() };
     let mut leader = Bench::empty();
@@ -133,7 +133,7 @@ fn install_in(epoch: u64) -> MirrorMessage {
     sent.expect("the log that the mirror needs is released")
 }
 
-/// §6.3: a log that a leader has rebuilt shows nothing of what existed before that leader's election.
+/// §6.3: a log that a leader has rebuilt is no evidence of the messages that existed before that leader's election.
 #[test]
 pub(crate) fn a_rebuilt_replica_is_no_witness() {
     let message = install_in(2);
@@ -148,7 +148,7 @@ pub(crate) fn a_rebuilt_replica_is_no_witness() {
     assert!(mirror.replica.end_before(Epoch(3)).is_some());
 }
 
-/// §5.3: only a replica outside the in-sync and eligible sets replaces its copy.
+/// §5.3: only a replica outside the in-sync and eligible sets installs a checkpoint.
 #[test]
 fn a_member_of_the_in_sync_set_keeps_its_copy() {
     let message = install();
@@ -164,15 +164,15 @@ fn a_member_of_the_in_sync_set_keeps_its_copy() {
     let base = outsider.replica.last().index.0;
     assert!(base > 0);
     assert_eq!(reported(&outsider.persist()), [(1, base)]);
-    // The message arrives again after the mirror has gone on. Nothing is undone.
+    // A duplicate of the message arrives after the mirror has appended more entries. They are kept.
     outsider.append(1, at(1, base), 0, vec![entry(1, base + 1, 9, &[9])]);
     let actions = outsider.hear(process(B), message);
     assert!(!actions.iter().any(|action| matches!(action, Action::Write(_))));
     assert_eq!(outsider.replica.last().index.0, base + 1);
 }
 
-/// §5.2: a copy has the session table of the log that it was made from. If an unclean election has
-/// dropped that log, the copy is useless for the new one.
+/// §5.2: a rebuilt replica has the session table of the log that it was built from. If an unclean election has dropped
+/// that log, the replica must be rebuilt again.
 #[test]
 fn a_copy_whose_end_is_left_behind_starts_anew() {
     let message = install();

@@ -1,5 +1,4 @@
-//! The rules of the protocol one by one, each on a single replica. The sections are those of
-//! docs/REPLICATION.md.
+//! Tests of individual protocol rules, each on a single replica. § references are to docs/REPLICATION.md.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -139,12 +138,12 @@ impl Bench {
         })
     }
 
-    /// The end of a turn.
+    /// Ends a turn.
     fn seal(&mut self) -> Vec<Action> {
         self.collect(|replica, now, out| replica.seal(now, out))
     }
 
-    /// Everything written so far is on disk.
+    /// Completes all writes so far.
     fn persist(&mut self) -> Vec<Action> {
         self.step(Event::Persisted(self.writes))
     }
@@ -170,7 +169,7 @@ impl Bench {
         self.hear(process(B), message)
     }
 
-    /// Lets time pass, then sends a tick.
+    /// Advances the clock, then sends a tick.
     fn pass(&mut self, micros: u64) -> Vec<Action> {
         self.now = self.now.plus_micros(micros);
         self.step(Event::Tick)
@@ -241,7 +240,7 @@ fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
 }
 
 proptest::proptest! {
-    /// No message from a peer or disk makes a replica inconsistent, or takes a commit back.
+    /// No message from a peer or the disk makes a replica inconsistent, or reverts a commit.
     #[test]
     fn nonsense_leaves_the_replica_consistent(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
         let mut bench = Bench::leader(&[A, B], 1);

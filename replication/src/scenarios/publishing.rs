@@ -22,7 +22,7 @@ fn store_and_mirrors_share_one_encoding() {
     assert_eq!((actions.len(), places.len()), (3, 1));
 }
 
-/// §4.8: the answer to a repeated sequence depends on its state.
+/// §4.8: the reply to a resent sequence depends on its state.
 #[test]
 fn repeated_publishes_are_recognized() {
     let mut leader = Bench::leader(&[A], 1);
@@ -33,11 +33,11 @@ fn repeated_publishes_are_recognized() {
     assert_eq!(committed(&told)[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
     let confirmed = Action::Repeated { session: session(), confirmed: confirm(1, 2, None), refused: Vec::new() };
     assert_eq!(leader.propose(publish(1, 0, &[1, 2])), [confirmed]);
-    // Below the floor nobody waits for an answer.
+    // Below the floor, the publisher no longer waits for a reply.
     assert_eq!(leader.propose(publish(3, 0, &[1, 2])), []);
 }
 
-/// §4.8: if a publish was lost, the next one is not taken before it.
+/// §4.8: a publish is not accepted before its lost predecessor.
 #[test]
 fn a_publish_waits_for_its_predecessor() {
     let mut leader = Bench::leader(&[A], 1);
@@ -69,7 +69,7 @@ fn the_inherited_tail_confirms_its_sessions_under_the_new_epoch() {
     assert_eq!(told[0].weights, [9, 9]);
 }
 
-/// §3: the age of messages depends on this time, whoever leads and whatever the clocks say.
+/// §3: the age of messages depends on entry times, which must be monotonic across failovers and clock changes.
 #[test]
 fn an_entry_is_never_earlier_than_the_one_before() {
     let times = |actions: &[Action]| -> Vec<u64> {
@@ -123,8 +123,8 @@ fn what_there_was_no_room_for_stays_refused() {
     assert_eq!((queue_state.live().len(), queue_state.doomed().len(), queue_state.doomed().first()), (4, 1, Some(3)));
 }
 
-/// A key keeps out other messages while it holds, before its own message is committed and after
-/// that is gone. The publishers of the others get a confirm as if these had been taken.
+/// A key deduplicates messages until it expires, including before its own message is committed and after that message
+/// is settled. Duplicates are confirmed as if they had been accepted.
 #[test]
 fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
     let mut leader = Bench::leader(&[A], 1);
@@ -157,7 +157,7 @@ fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
     assert_eq!(leader.replica.queue_state().live().len(), 2, "and not its time");
 }
 
-/// Publishes by a link, with the places of the messages at the other site.
+/// Publishes from a link, with the positions of the messages at the other site.
 fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
     let session = Session { channel, ..session() };
     let queue = RemoteQueue { cluster: 77, name: 1, queue: 5 };
@@ -168,9 +168,9 @@ fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
     Proposal::Publish { session, floor: 1, prev: 0, messages, terms }
 }
 
-/// §4.8: a link that lost its connection sends all unanswered messages again, in another session
-/// and maybe to another leader. Those that were taken are confirmed and not stored twice. Those
-/// that were refused or routed elsewhere before may still come late.
+/// §4.8: a link that lost its connection resends all unanswered messages, in another session and possibly to another
+/// leader. Messages that were accepted are confirmed, but not stored twice. Messages that were refused or routed
+/// elsewhere may still arrive late.
 #[test]
 fn what_a_link_brings_again_is_confirmed_and_not_taken() {
     let mut leader = Bench::leader(&[A], 1);
@@ -191,8 +191,7 @@ fn what_a_link_brings_again_is_confirmed_and_not_taken() {
     leader.propose(brought(3, 3, &[2, 4, 5]));
     leader.persist();
     assert_eq!(leader.replica.queue_state().live().len(), 5, "known to the next leader");
-    // The queue at the other site was deleted and declared again, so its places belong to other
-    // messages.
+    // The queue at the other site was deleted and declared again, so its positions identify other messages.
     let Proposal::Publish { session, floor, prev, messages, terms } = brought(4, 1, &[1]) else { unreachable!() };
     let mut terms = terms.unwrap();
     let earlier = terms.senders[0].origin.unwrap().queue;
@@ -217,8 +216,8 @@ fn a_session_is_forgotten_by_its_record() {
     assert!(leader.replica.queue_state().sessions().get(&session()).is_none());
 }
 
-/// A backup of a queue may hold two messages with one key, of different times. Both come back, and
-/// the key keeps out others again.
+/// A backup may hold two messages with the same key from different times. Both are restored, and the key deduplicates
+/// new messages again.
 #[test]
 fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
     let mut leader = Bench::leader(&[A], 1);
@@ -244,7 +243,7 @@ fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
     );
 }
 
-/// A leader may leave out offsets, so that a message that comes back has its old one.
+/// A leader may skip offsets, so that a restored message gets its original offset.
 #[test]
 fn offsets_can_be_skipped_and_are_never_given_out_twice() {
     let mut leader = Bench::leader(&[A], 1);
@@ -261,7 +260,7 @@ fn offsets_can_be_skipped_and_are_never_given_out_twice() {
     assert_eq!(live, [0..2, 10..12]);
 }
 
-/// Backups read the stored log, and come to the state that the leader has.
+/// Backups read the stored log, and derive the same state as the leader.
 #[test]
 fn a_stored_log_leads_to_the_same_state() {
     let mut leader = Bench::leader(&[A], 1);

@@ -1,4 +1,4 @@
-//! Memory plans: what a copy's reports mean, and when they count (§5.7).
+//! Memory plans: the meaning of a replica's reports, and when they count (§5.7).
 
 use super::*;
 use crate::types::{Assignment, Damage, Durability};
@@ -18,7 +18,7 @@ fn marks(actions: &[Action]) -> Vec<Option<Boot>> {
     marks.collect()
 }
 
-/// A copy whose last process vouched for what it had received.
+/// A replica whose previous process reported entries as durable on receipt.
 fn found(unsynced: bool) -> Bench {
     let mut recovery = Recovery::new(QueueId(1), Epoch(1), None).unwrap().received(Some(Boot(0)), unsynced);
     for index in 1..=3 {
@@ -36,7 +36,7 @@ fn received(actions: &[Action]) -> Vec<(u64, bool)> {
     reports.collect()
 }
 
-/// §5.7 †: received entries count only once a later process would find out that they did.
+/// §5.7 †: received entries count only once the marker is on disk, so that a later process can detect their loss.
 #[test]
 fn what_is_received_counts_once_it_is_on_disk_that_it_does() {
     let mut mirror = Bench::empty();
@@ -52,8 +52,8 @@ fn what_is_received_counts_once_it_is_on_disk_that_it_does() {
     assert!(marks(&marked).is_empty() && transient.replica.counts_received(), "nobody will ask");
 }
 
-/// §5.7 †: a process reports with its boot if the one before may have lost entries that it had
-/// acknowledged. It leads only if it is elected for what it has.
+/// §5.7 †: a starting process reports if its predecessor may have lost acknowledged entries. It leads only after an
+/// unclean election.
 #[test]
 pub(crate) fn a_copy_that_may_have_lost_what_it_received_does_not_count() {
     assert_eq!(found(false).replica.damage(), None);
@@ -73,8 +73,8 @@ pub(crate) fn a_copy_that_may_have_lost_what_it_received_does_not_count() {
     assert_eq!((marks(&actions), last.replica.damage()), (vec![Some(Boot(1))], None));
 }
 
-/// §5.7: after a crash, the session table of a new copy may be ahead of its log. Such a copy has
-/// nothing to lead with, so no election waits for it.
+/// §5.7: after a crash, the session table of a rebuilt replica may be ahead of its log. Such a replica cannot lead, so
+/// no election waits for it.
 #[test]
 fn a_copy_that_lost_what_made_it_whole_has_nothing_to_lead_with() {
     let MirrorMessage::Install { checkpoint, .. } = mirroring::install() else { panic!() };
@@ -90,8 +90,8 @@ fn a_copy_that_lost_what_made_it_whole_has_nothing_to_lead_with() {
     assert_eq!(assignment.unsynced(|_| false), Some(vec![process(A)]));
 }
 
-/// §5.7 †: once a plan asks for the disk, received entries no longer count until they are on disk,
-/// here or elsewhere.
+/// §5.7 †: once a plan requires fsync, received entries do not count until they are synced, on the leader and on the
+/// mirrors.
 #[test]
 pub(crate) fn what_was_received_does_not_count_where_the_disk_is_asked_for() {
     let mut leader = Bench::empty();
@@ -103,7 +103,7 @@ pub(crate) fn what_was_received_does_not_count_where_the_disk_is_asked_for() {
         committed(&leader.hear(process(B), message)).len()
     };
     assert_eq!(report(&mut leader, 2, true), 1, "its own disk has the first one only");
-    // A mirror that had everything is not behind just because it is asked again.
+    // A mirror that had all entries does not count as lagging just because it must report again.
     leader.pass(2 * Settings::default().mirror_timeout);
     let actions = leader.step(under(Durability::Fsync, assigned(1, 2, process(A), &[A, B], 2)));
     assert_eq!((marks(&actions), proposed(&actions)), (vec![None], Vec::new()));

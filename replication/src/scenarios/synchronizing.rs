@@ -1,9 +1,8 @@
-//! Manual synchronization (§5.3): which mirrors get a new copy, and when.
+//! Manual synchronization (§5.3): which mirrors are rebuilt, and when.
 
 use super::*;
 
-/// An assignment under manual synchronization with leader A. Only the nodes in `called` may get a
-/// new copy.
+/// An assignment with manual synchronization and leader A. Only the nodes in `allowed` may be rebuilt.
 fn manual(version: u64, isr: &[u64], called: Option<&[u64]>) -> Event {
     match assigned(1, version, process(A), isr, 1) {
         Event::Assigned(mut assignment) => {
@@ -37,7 +36,7 @@ fn ends_at(bench: &mut Bench, node: u64, last: Position) -> Vec<Action> {
     bench.hear(process(node), message)
 }
 
-/// How many entries, checkpoints or reads there are for this node.
+/// The number of appends, checkpoints and reads for this node.
 fn fed(actions: &[Action], node: u64) -> usize {
     let sent = actions.iter().filter(|action| match action {
         Action::Send { to, message: MirrorMessage::Append { entries, .. } } => {
@@ -82,7 +81,7 @@ fn a_message_that_is_taken_back_stops_a_copy_half_way() {
     let settings = Settings { window_bytes: 1, batch_bytes: 1, read_bytes: 1, ..prompt() };
     let mut bench = Bench::empty();
     bench.replica = Replica::new(process(A), Recovery::empty(QueueId(1)), settings);
-    // (Uncommitted entries are sent from memory.)
+    // Uncommitted entries are sent from memory.
     bench.step(manual(1, &[A, B], Some(&[])));
     for sequence in 1..=5 {
         bench.propose(publish(1, sequence - 1, &[sequence]));
@@ -94,7 +93,7 @@ fn a_message_that_is_taken_back_stops_a_copy_half_way() {
     bench.step(manual(4, &[A, B], Some(&[])));
     assert_eq!((fed(&bench.durable(C, 1, 2), C), state(&bench, C)), (0, MirrorState::Waiting));
     assert_eq!(fed(&bench.step(manual(5, &[A, B], Some(&[C]))), C), 1, "it goes on where it was");
-    // If a copy is needed, nobody waits for an operator.
+    // A rebuild that the queue needs does not wait for an operator.
     bench.step(manual(6, &[A, B], Some(&[])));
     assert_ne!(fed(&bench.step(manual(7, &[A, B], None)), C) + fed(&bench.durable(C, 1, 3), C), 0);
 }
@@ -135,8 +134,8 @@ fn a_new_leader_does_not_take_what_it_has_not_committed_for_nothing() {
     assert_eq!(state(&bench, C), MirrorState::Waiting);
 }
 
-/// A short absence costs only the missed entries, and needs no permission. A mirror that was away
-/// for longer than the log is kept needs one.
+/// After a short absence, a mirror receives only the missed entries and needs no permission. It needs one if the leader
+/// has released those entries.
 #[test]
 fn a_mirror_that_can_go_on_from_what_it_has_does() {
     let mut bench = leader(Settings { checkpoint_entries: 3, ..prompt() });

@@ -14,8 +14,7 @@ pub(crate) struct Catalog {
     pub(crate) history: Vec<Arc<Assignment>>,
     /// The last registered process of each node.
     pub(crate) registered: Vec<Process>,
-    /// Under manual synchronization: the members for which an operator has allowed a new copy
-    /// (§5.3).
+    /// With manual synchronization: the members whose rebuild an operator has allowed (§5.3).
     pub(crate) called: Option<BTreeSet<Member>>,
     /// Whether any replica may lead as a last resort.
     last_resort: bool,
@@ -81,8 +80,7 @@ impl Catalog {
         self.registered.iter().any(|process| process.member() == *member)
     }
 
-    /// §4.3: a comparison that succeeds always ends the proposal, whether it is accepted or
-    /// refused.
+    /// §4.3: a successful comparison always resolves the proposal, whether it is accepted or rejected.
     pub(crate) fn propose(
         &mut self,
         by: Process,
@@ -108,14 +106,14 @@ impl Catalog {
         });
     }
 
-    /// New copies need an operator's permission from the start.
+    /// Enables manual synchronization from the start.
     pub(crate) fn manual(mut self) -> Self {
         self.called = Some(BTreeSet::new());
         let first = Assignment { manual: self.called.clone(), ..Assignment::clone(self.now()) };
         Self { history: vec![Arc::new(first)], ..self }
     }
 
-    /// An operator allows new copies for all members, or takes that back (§5.3).
+    /// Allows rebuilds of all members, or revokes that permission (§5.3).
     pub(crate) fn synchronize(&mut self, on: bool) {
         let all = self.registered.iter().map(|process| process.member());
         let Some(called) = &mut self.called else { return };
@@ -123,8 +121,8 @@ impl Catalog {
         self.change(|_| {});
     }
 
-    /// Records the damage that a process reports (§5.4). A damaged copy is not elected. A lost copy
-    /// leaves the sets, unless it is the last that could ever lead.
+    /// Records the damage that a process reports (§5.4). A damaged replica is not elected. A lost replica leaves the
+    /// sets, unless it is the last one that could lead.
     pub(crate) fn damaged(&mut self, process: Process, damage: Option<Damage>) {
         if !self.registered.contains(&process) || self.now().damaged.get(&process) == damage.as_ref() {
             return;
@@ -149,9 +147,8 @@ impl Catalog {
         });
     }
 
-    /// Registers a new boot, maybe with a new disk (§1). The old disk then leaves all sets. The
-    /// process reports its damage with this, so that it cannot be elected before the damage is
-    /// known (§5.4 †).
+    /// Registers a new boot (§1). If the disk is new, the old disk leaves all sets. The process reports its damage in
+    /// the same command, so that it cannot be elected before the damage is known (§5.4 †).
     pub(crate) fn register(&mut self, process: Process, damage: Option<Damage>) {
         self.registered[process.node.0 as usize] = process;
         self.damaged(process, damage);
@@ -169,7 +166,7 @@ impl Catalog {
         }
     }
 
-    /// §6.3: records where the log of a replica ends that may lack committed entries.
+    /// §6.3: records the end of the log of a candidate that may lack committed entries.
     pub(crate) fn offer(&mut self, by: Process, to: &Assignment, end: LogEnd) {
         let now = self.now();
         if now.leader.is_none() && now.epoch == to.epoch && self.registered[by.node.0 as usize] == by {
@@ -179,8 +176,8 @@ impl Catalog {
         }
     }
 
-    /// §6.3: elects the longest log among the offers, as the only in-sync member. This requires
-    /// that no live process has everything. Returns where that log ends.
+    /// §6.3: elects the longest offered log as the only in-sync member, provided that no live process has all committed
+    /// entries. Returns the end of that log.
     pub(crate) fn elect_unclean(&mut self, live: &BTreeSet<Process>) -> Option<LogEnd> {
         let now = self.now();
         let counts = |process: &Process| {
@@ -192,7 +189,7 @@ impl Catalog {
         }
         let last_resort = self.last_resort
             || self.unsynced(now).is_some_and(|back| {
-                // They have everything that was on disk when it was committed.
+                // These processes have all entries that were synced when they were committed.
                 back.iter().all(|process| live.contains(process) && now.offers.contains_key(process))
             });
         let may = |process: &Process| {
@@ -217,8 +214,8 @@ impl Catalog {
         Some(end)
     }
 
-    /// §6.2: elects the first live and willing member of the in-sync set, or else of the eligible
-    /// set. Dead members leave the in-sync set in the same command.
+    /// §6.2: elects the first live member of the in-sync set that has not resigned, or else of the eligible set. Dead
+    /// members leave the in-sync set in the same command.
     pub(crate) fn elect(&mut self, live: &BTreeSet<Process>, dead: &BTreeSet<NodeId>, unwilling: Option<NodeId>) {
         let now = self.now();
         let process = |set: &BTreeSet<Member>, node: NodeId| {

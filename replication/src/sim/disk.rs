@@ -21,8 +21,7 @@ use crate::types::{Boot, Epoch, Index, QueueId};
 pub(crate) struct Disk {
     epoch: Epoch,
     checkpoint: Option<Bytes>,
-    /// The process that vouched for what it had received, and the last one that ended
-    /// with everything on disk.
+    /// The process that reported entries as durable on receipt, and the last process that shut down cleanly.
     received: Option<Boot>,
     clean: Option<Boot>,
     entries: BTreeMap<u64, Bytes>,
@@ -33,8 +32,7 @@ pub(crate) struct Disk {
     synced: u64,
     /// The entries with a flipped bit; 0 stands for the checkpoint.
     flipped: BTreeSet<u64>,
-    /// Entries that other replicas gave back. An entry may come twice, if it was read a second time
-    /// before the first one had arrived.
+    /// The repaired entries. An entry may be repaired twice, if it was requested again before the first reply arrived.
     put_back: BTreeSet<u64>,
     /// Describes a rewrite that should not have happened.
     pub(crate) wrong: Option<String>,
@@ -62,9 +60,8 @@ impl Disk {
             .all(|(index, entry)| self.entries.get(&index).is_some_and(|stored| record::is_same(stored, entry)))
     }
 
-    /// §1, §5.1: checks a mirror's report against what a power failure would leave. The disk must
-    /// have the entry, an epoch in which older leaders are refused, and no entry that differs from the
-    /// mirror's log.
+    /// §1, §5.1: checks a mirror's report against the data that would survive a power failure. The disk must have the
+    /// entry, an epoch that fences older leaders, and no entry that differs from the mirror's log.
     pub(crate) fn answers_for(&self, replica: &Replica, message: &MirrorMessage) -> Result<(), Violation> {
         let MirrorMessage::Durable { epoch, index, received: false, .. } = message else { return Ok(()) };
         if *index == Index(0) {
@@ -150,20 +147,19 @@ impl Disk {
         self.synced
     }
 
-    /// The ordinal of the last write. The store has taken all of them.
+    /// The ordinal of the last write that the store has accepted, synced or not.
     pub(super) fn taken(&self) -> u64 {
         self.synced + self.unsynced.len() as u64 - self.inherited
     }
 
-    /// The process stops as planned, with everything on disk.
+    /// Shuts the process down cleanly, with everything on disk.
     pub(super) fn stop(&mut self, boot: Boot) {
         self.sync(u64::MAX);
         self.end_of_process();
         self.clean = Some(boot);
     }
 
-    /// The process ends, or the power fails. In a power failure only some of the unsynced writes
-    /// survive.
+    /// Simulates a process crash or a power failure. Only some of the unsynced writes survive a power failure.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         if rng.permille(500) {
             self.end_of_process();
@@ -172,13 +168,13 @@ impl Disk {
         }
     }
 
-    /// The process ends. The operating system still has its writes.
+    /// Simulates a process crash. The operating system still has the writes.
     pub(crate) fn end_of_process(&mut self) {
         self.inherited = self.unsynced.len() as u64;
         self.synced = 0;
     }
 
-    /// The power fails. Only the first `survive` unsynced writes have reached the disk.
+    /// Simulates a power failure, in which only the first `survive` unsynced writes have reached the disk.
     pub(crate) fn power_loss(&mut self, survive: u64) {
         self.unsynced.truncate(survive as usize);
         self.end_of_process();
@@ -218,8 +214,8 @@ impl Disk {
         }
     }
 
-    /// §3: a rewritten entry must be the same entry. It must still have every message that a
-    /// process starting from this disk takes for live.
+    /// §3: a rewritten entry must be the same entry, and must still have every message that is live for a process that
+    /// starts from this disk.
     fn rewrite(&mut self, index: Index, entry: Bytes) -> Result<(), String> {
         if self.flipped.remove(&index.0) || self.put_back.contains(&index.0) {
             self.put_back.insert(index.0);
@@ -227,7 +223,7 @@ impl Disk {
             return Ok(());
         }
         if self.flipped.contains(&0) {
-            // The checkpoint is damaged, so it cannot tell which messages are live.
+            // The checkpoint is damaged, so the live messages are unknown.
             self.entries.insert(index.0, entry);
             return Ok(());
         }
@@ -257,7 +253,7 @@ impl Disk {
 
     pub(crate) fn read(&self, first: Index, most: u64) -> Vec<Bytes> {
         if self.received.is_some() && !self.is_idle() {
-            // Writes that count before they are synced can be read before, too.
+            // Writes that count before they are synced are also readable before.
             let mut seen = Self { received: None, ..self.clone() };
             seen.sync(u64::MAX);
             seen.received = None;
@@ -267,8 +263,8 @@ impl Disk {
         dense.take(most as usize).map(|(_, (_, entry))| entry.clone()).collect()
     }
 
-    /// Recovers what the operating system has. The entries must have no gaps, or the protocol's own
-    /// writes have made one.
+    /// Recovers from the data that the operating system has. A gap in the entries is an error, because only the
+    /// protocol's own writes can have caused it.
     pub(crate) fn recover(&self, queue: QueueId, whole: bool) -> Result<Recovery, String> {
         let mut seen = self.clone();
         seen.sync(u64::MAX);

@@ -15,7 +15,7 @@ pub(crate) enum Family {
 }
 
 pub(crate) fn generate(seed: u64, family: Family) -> History {
-    // The jitter is the seed, and must not repeat these numbers.
+    // The seed is also the jitter, so this generator needs a different stream.
     let mut rng = Rng::new(!seed);
     let nodes = rng.between(if family == Family::Async { 2 } else { 3 }, 5);
     let min_in_sync = rng.between(1, nodes / 2 + 1) as u32;

@@ -11,7 +11,7 @@ pub(crate) struct History {
     pub(super) plan: Plan,
     pub(super) nodes: u64,
     pub(super) min_in_sync: u32,
-    /// Whether leaders gather proposals into one entry, as real nodes do.
+    /// Whether leaders batch proposals into one entry, as real nodes do.
     pub(super) gathers: bool,
     pub(super) publishers: u64,
     /// The rate of lost messages.
@@ -59,7 +59,7 @@ pub(super) enum Fault {
     Block(usize, usize),
     /// Blocks both directions, and notifies the first node.
     Disconnect(usize, usize),
-    /// Ends all blocks, and notifies the first node of its link to the second.
+    /// Unblocks all links, and notifies the first node that its link to the second is up.
     Reconnect(usize, usize),
     CutFromCatalog(usize),
     ReconnectCatalog,

@@ -1,6 +1,6 @@
-//! Simulation of the protocol with many seeds. Each seed runs a cluster of its own, which is
-//! checked against the promises of §2. `WARREN_SEED=n` replays one seed with a trace, and
-//! `WARREN_SEEDS=n` runs that many seeds. `WARREN_HISTORY=FILE` replays a stored history with a trace.
+//! Randomized simulation of the protocol. Each seed runs its own cluster, which is checked against the guarantees of
+//! §2. `WARREN_SEED=n` replays one seed with a trace, and `WARREN_SEEDS=n` runs that many seeds. `WARREN_HISTORY=FILE`
+//! replays a stored history with a trace.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -56,7 +56,7 @@ fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
 }
 
-/// §6.3: any replica may lead if no live one has everything.
+/// §6.3: any replica may lead if no live replica has all committed entries.
 #[test]
 fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
     let (seeds, sum) = simulate(Family::LastResort, LOSSY_SEEDS);
@@ -124,7 +124,7 @@ fn simulate(family: Family, seeds: u64) -> (u64, Tally) {
     (seeds, sum)
 }
 
-/// Checks that enough has happened, since a quiet simulation proves nothing.
+/// Checks that the runs have exercised the protocol, because an uneventful simulation proves nothing.
 fn busy(seeds: u64, sum: &Tally, also: &[(&str, u64)]) {
     if seeds == 0 {
         return;

@@ -1,5 +1,5 @@
-//! Checks the promises of §2 that a replica can keep: 1, 2, 4, 5 and exactly-once confirms. The
-//! oracle keeps its own records, outside of all replicas.
+//! Checks the guarantees of §2 that concern replicas: 1, 2, 4, 5 and exactly-once confirms. The oracle keeps its own
+//! records, independently of all replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::types::{Epoch, Index, Lag, Offset, Position, Process, Session};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Oracle {
-    /// Every entry that any leader committed, dense from index 1.
+    /// Every entry that any leader has committed, without gaps from index 1.
     log: Vec<Bytes>,
     /// The queue state that results from this log.
     pub(crate) queue_state: QueueState,
@@ -54,7 +54,7 @@ struct Fork {
     epoch: Epoch,
     /// The last committed entry that this leader has.
     kept: Index,
-    /// The other entries that it took over. They follow without gaps.
+    /// The uncommitted entries that it inherited. They follow `kept` without gaps.
     inherited: Vec<Position>,
     /// How many of these were committed by an earlier leader after the takeover.
     early: usize,
@@ -75,7 +75,7 @@ impl Fork {
     }
 }
 
-/// How much the plan allows an unclean election to lose, and what was reported about it.
+/// The loss that the plan allows in an unclean election, and the loss that was reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Allowed {
     pub(crate) max_lag: Option<Lag>,
@@ -134,8 +134,7 @@ impl Oracle {
         Ok(cost.messages)
     }
 
-    /// The leader may itself have been left behind by an earlier unclean election. What it has
-    /// applied is then committed again.
+    /// Commits again the entries that a leader has applied, if an earlier unclean election had dropped them.
     fn revive(&mut self, replica: &Replica) -> Result<(), Violation> {
         while self.head() < replica.commit()
             && let Some(bytes) = self.revived(replica)
@@ -152,7 +151,7 @@ impl Oracle {
         held.next().cloned()
     }
 
-    /// How much was lost, or an error if that is more than allowed.
+    /// The amount of lost data, or an error if that is more than allowed.
     fn cost(&self, fork: &Fork) -> Result<Lag, Violation> {
         let allowed = fork.allowed;
         let mut cost = Lag::default();
@@ -180,8 +179,8 @@ impl Oracle {
         Ok(cost)
     }
 
-    /// A leader may not know yet that an unclean election has replaced it. What it commits is lost
-    /// too, and must stay within the limits (§6.3).
+    /// Handles a commit by a leader that an unclean election has already replaced. The entry is lost too, and the total
+    /// loss must stay within the limits (§6.3).
     fn on_left_behind(&mut self, nth: usize, index: Index, bytes: Bytes) -> Result<(), Violation> {
         let Some(mut fork) = self.forks.get(nth).cloned() else { return Ok(()) };
         let Some(at) = index.0.checked_sub(fork.kept.0 + 1) else { return Ok(()) };
@@ -227,8 +226,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Promise 2: an epoch has one leader, which has everything committed in lower epochs. (A
-    /// leader may start so late that higher epochs have gone on without it.)
+    /// Guarantee 2: an epoch has one leader, which has all entries committed in lower epochs. A leader may start so
+    /// late that higher epochs have continued without it.
     pub(crate) fn on_leading(&mut self, process: Process, replica: &Replica) -> Result<(), Violation> {
         let epoch = replica.known_epoch();
         let leader = *self.leaders.entry(epoch).or_insert(process);
@@ -253,8 +252,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Promises 2, 4, 5: the entry committed at an index never changes, and the sequences of a
-    /// session are committed in order and once.
+    /// Guarantees 2, 4 and 5: the entry committed at an index never changes, and the sequences of a session are
+    /// committed in order and once.
     pub(crate) fn on_committed(
         &mut self,
         epoch: Epoch,
@@ -291,7 +290,7 @@ impl Oracle {
         disk.holds(super::QUEUE, &self.log)
     }
 
-    /// The entry just committed is on the disks of all in-sync members.
+    /// Records that the entry just committed is on the disks of all in-sync members.
     pub(crate) fn on_synced(&mut self, epoch: Epoch, index: Index) {
         if self.forks.iter().all(|fork| fork.epoch <= epoch) {
             self.synced = self.synced.max(index);
@@ -360,8 +359,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Promises 4 and 6: a message is settled once and permanently, and each return raises the
-    /// delivery count by one.
+    /// Guarantees 4 and 6: a message is settled once and permanently, and each return raises the delivery count by one.
     fn count(&mut self, told: &Committed) -> Result<(), Violation> {
         let index = told.index;
         for (offset, count) in &told.returned {
@@ -388,7 +386,7 @@ impl Oracle {
         self.ever.contains(&(session, sequence))
     }
 
-    /// Promise 1: a confirmed message was committed.
+    /// Guarantee 1: a confirmed message was committed.
     pub(crate) fn on_confirmed(&mut self, session: Session, sequence: u64) -> Result<(), Violation> {
         if !self.ever.contains(&(session, sequence)) {
             return Err(violation!(FalseConfirm, "{session:?} {sequence} is confirmed and in no committed entry"));

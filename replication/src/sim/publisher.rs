@@ -1,6 +1,6 @@
-//! A publisher, as its entry node behaves (§4.8, §6.8). It sends messages in order. It sends all
-//! unanswered ones again in every new epoch, on request, and after a lost connection. After that it
-//! ignores answers of lower epochs.
+//! A simulated publisher that behaves like an entry node (§4.8, §6.8). It sends messages in order, and resends all
+//! unanswered ones in every new epoch, on request, and after a lost connection. After resending, it ignores replies
+//! from lower epochs.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use warren_message::Message;
 
 pub(super) struct Publisher {
     pub(super) session: Session,
-    /// The last epoch in which it has sent everything again.
+    /// The last epoch in which it has resent all unanswered messages.
     pub(super) epoch: Epoch,
     pending: BTreeMap<u64, Message>,
     next: u64,
@@ -62,7 +62,7 @@ impl Publisher {
         Proposal::Publish { session: self.session, floor: self.floor(), prev, messages, terms: None }
     }
 
-    /// Sends all unanswered messages from this sequence on again.
+    /// Resends all unanswered messages from this sequence on.
     pub(super) fn again(&self, from: u64) -> Option<Proposal> {
         let messages: Vec<_> = self.pending.range(from..).map(|(seq, message)| (*seq, message.clone())).collect();
         let first = messages.first()?.0;
@@ -76,7 +76,7 @@ impl Publisher {
         self.pending.remove(&sequence).is_some()
     }
 
-    /// Begins another use of the channel while nothing is pending. Returns the old session.
+    /// Reopens the channel, which must have no pending messages. Returns the old session.
     pub(super) fn reopen(&mut self) -> Session {
         let over = self.session;
         self.session.opened += 1;

@@ -1,7 +1,6 @@
-//! A simulated cluster with replicas of one queue, in one thread. The network loses, doubles,
-//! delays and reorders messages. Nodes crash before any action, and disks lose unsynced writes or
-//! are replaced. The catalog answers late or never, and elections happen on false suspicion. The
-//! history determines everything.
+//! A single-threaded simulation of a cluster with the replicas of one queue. The network loses, duplicates, delays and
+//! reorders messages. Nodes may crash before any action, and disks lose unsynced writes or are replaced. The catalog
+//! replies late or never, and live leaders are falsely suspected. A run is determined entirely by its history.
 
 mod clients;
 mod driver;
@@ -27,10 +26,10 @@ use crate::step::{Event, Proposal};
 use crate::types::{Assignment, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
 
 const MILLI: u64 = 1_000;
-/// How many reports to each node are kept, in order to be delivered again.
+/// The number of reports to each node that are kept for redelivery.
 const REPORTS: usize = 20;
 
-/// Limits so small that everything happens within seconds.
+/// Limits that are small enough for a run of a few seconds to reach them all.
 fn settings(history: &History) -> Settings {
     Settings {
         window_bytes: 600,
@@ -68,7 +67,7 @@ struct Node {
 
 enum What {
     Tick(usize),
-    /// With the process, since a crash ends the syncs in progress.
+    /// Names the process, because a crash cancels the syncs in progress.
     Sync(Process),
     Deliver {
         to: usize,
@@ -108,7 +107,7 @@ enum What {
         by: Process,
         from: Arc<Assignment>,
     },
-    /// An operator allows all new copies.
+    /// An operator allows all rebuilds.
     Synchronize,
     Publish(usize),
     Send {
@@ -126,7 +125,7 @@ enum What {
     Fault(Fault),
 }
 
-/// Counts what happened in a run, to check that the simulation exercises the protocol.
+/// Event counts of a run, to check that the simulation exercises the protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub(super) epochs: u64,
@@ -143,7 +142,7 @@ pub(super) struct Tally {
     /// The entries that were compacted, and the compacted entries that were sent.
     pub(super) compacted: u64,
     pub(super) fed_compacted: u64,
-    /// The bits that flipped on disks, and the entries that other replicas gave back.
+    /// The bits that flipped on disks, and the entries that were sent for repairs.
     pub(super) flipped: u64,
     pub(super) put_back: u64,
     /// The contests that were won, and the conflicts by their outcome (§5.2).
@@ -167,11 +166,11 @@ pub(super) struct World {
     oracle: Oracle,
     settings: Settings,
     faults: bool,
-    /// By epoch: what the election of an unclean leader may lose.
+    /// By epoch: the loss that an unclean election allows.
     unclean: BTreeMap<Epoch, Allowed>,
     /// The node whose disk has lost synced entries and not received them again.
     shortened: Option<usize>,
-    /// The end of its log before that.
+    /// The end of its log before the loss.
     shortened_from: Index,
     /// The latest reports to each node, if the history repeats them.
     reports: Vec<VecDeque<(Process, MirrorMessage)>>,
@@ -244,7 +243,7 @@ impl World {
         world
     }
 
-    /// Runs with faults for a while, then without. After that everything must recover.
+    /// Runs with faults for the history's duration, and then without faults until the cluster has converged.
     pub(super) fn run(&mut self) -> Verdict {
         let calm = self.now + self.history.duration * MILLI;
         self.run_until(calm, |_| false)?;

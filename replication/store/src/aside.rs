@@ -1,8 +1,8 @@
-//! Saves entries that the leader lacks (§5.2) to files for the operator before they are dropped, since they
-//! may contain confirmed messages that nobody else has.
+//! Saves entries that the leader lacks (§5.2) to files for the operator before they are dropped, because they may
+//! contain the only copy of confirmed messages.
 //!
-//! A file is a sequence of encoded entries, each after its length (u32, little endian). It is on
-//! disk before the log drops its entries.
+//! A file is a sequence of encoded entries, each preceded by its length (u32, little-endian). The file is synced before
+//! the log drops its entries.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -67,10 +67,10 @@ impl Aside {
     }
 }
 
-/// The entries of such a file, up to the first incomplete one.
+/// Reads a file of entries that were set aside, up to the first incomplete entry.
 ///
 /// # Errors
-/// If the file cannot be read.
+/// The file cannot be read.
 pub fn read_aside(path: &Path) -> Result<Vec<Bytes>, StoreError> {
     let mut rest = Bytes::from(fs::read(path).map_err(StoreError::file(path))?);
     let mut entries = Vec::new();

@@ -1,6 +1,6 @@
-//! The node's only RocksDB: how it is opened and tuned. The logs of all queues, the catalog's Raft
-//! log and the node's identity share it and its write-ahead log, so that one fsync serves them all. Large entries
-//! are in segments beside it.
+//! Opens and configures the node's only RocksDB instance. The logs of all queues, the catalog's Raft log and the node's
+//! identity share its write-ahead log, so that one fsync covers them all. Large entries are stored in segment files
+//! next to it.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -33,31 +33,31 @@ pub(crate) const RAFT_LOG: &str = "raft-log";
 /// The catalog's vote and snapshot (warren-membership).
 pub(crate) const RAFT_STATE: &str = "raft-state";
 
-/// The bytes of a table file of the log.
+/// The target size of a table file of the log, in bytes.
 pub(crate) const TABLE_BYTES: u64 = 32 << 20;
-/// The bytes of a block in a table file.
+/// The size of a block in a table file, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 16 << 10;
-/// The free bytes that opening a directory requires, since it also writes.
+/// The free bytes required to open a directory, because opening also writes.
 const ROOM: u64 = 8 << 20;
 
-/// How a node's database is opened. The defaults keep RocksDB's share of the
-/// process under about 150 MiB, whatever is queued.
+/// The options for opening a node's database. The defaults keep RocksDB's memory use under about 150 MiB, regardless of
+/// the backlog.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The node's configured name. The directory of another node is refused.
     pub node: String,
-    /// Bytes of one memtable of the log. A queue that stays shorter than the memtables is only kept in
-    /// memory, and costs the disk no more than its WAL bytes.
+    /// The size of one memtable of the log, in bytes. A queue that stays shorter than the memtables is never flushed to
+    /// tables, so it causes no disk writes beyond the WAL.
     pub memtable_bytes: usize,
-    /// Bytes of all memtables together. When there are more, the oldest is flushed.
+    /// The total size of all memtables, in bytes. Above it, the oldest memtable is flushed.
     pub all_memtables_bytes: usize,
-    /// Bytes of cached blocks, indexes and filters.
+    /// The size of the cache for blocks, indexes and filters, in bytes.
     pub cache_bytes: usize,
-    /// The most table files that are open at a time.
+    /// The maximum number of open table files.
     pub open_files: i32,
-    /// Bytes of one segment, which is the unit in which the space of large entries is freed.
+    /// The size of one segment, in bytes. The space of large entries is freed one segment at a time.
     pub segment_bytes: u64,
-    /// Whether to set aside disk space with which the directory can be opened and drained when the disk is full.
+    /// Whether to reserve disk space, so that the directory can still be opened and drained when the disk is full.
     pub keeps_reserve: bool,
 }
 
@@ -85,26 +85,27 @@ pub struct Database {
     /// Runs until the final writes of `drop` have returned.
     _watchdog: Watchdog,
     identity: Identity,
-    /// Its last sequence number when it was opened.
+    /// RocksDB's last sequence number at the time of opening.
     found: u64,
-    /// The number in the file `vouched` then. The reclaimer may raise it at any time.
+    /// The number in the file `vouched` at the time of opening. The reclaimer may raise the file's number at any time.
     found_vouched: u64,
-    /// Whether a segment file was missing then.
+    /// Whether a segment file was missing at the time of opening.
     pub(crate) lacks_segments: bool,
-    /// The earlier boots that are known to have ended with everything on disk.
+    /// The earlier boots that are known to have shut down cleanly.
     pub(crate) clean: RangeInclusive<Boot>,
     boot: OnceLock<Boot>,
 }
 
-/// Opens a node's database in the directory `data`, which is created if it is missing. All that is
-/// found is on disk again when this returns, and only therefore counts as durable (§1): RocksDB
-/// replays its write-ahead log into table files and syncs these and their manifest before it opens
-/// (`avoid_flush_during_recovery` stays off), and so does the replay of segments.
+/// Opens a node's database in the directory `data`, which is created if it is missing.
+///
+/// All recovered data has been synced again when this returns, which is why it counts as durable (§1). RocksDB replays
+/// its write-ahead log into table files, and syncs them and the manifest before it opens (`avoid_flush_during_recovery`
+/// stays off). The replay of segments syncs too.
 ///
 /// # Errors
-/// [`StoreError::Locked`] if another process uses the directory, [`StoreError::OtherNode`] if it
-/// belongs to another node, a [shortage](crate::is_shortage), or [`StoreError::Unusable`]. A database that lacks
-/// something that the node has vouched for is opened all the same; [`Database::check_age`] reports that.
+/// [`StoreError::Locked`] if another process uses the directory, [`StoreError::OtherNode`] if it belongs to another
+/// node, a [resource shortage](crate::is_shortage), or [`StoreError::Unusable`]. A database that has lost acknowledged
+/// writes still opens; [`Database::check_age`] reports the loss.
 pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, StoreError> {
     let data = data.as_ref();
     let rebuilds = rebuild::is_due(data);
@@ -141,7 +142,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     let mut tuning = database_options(options);
     let is_disk_low = space.is_some_and(|space| space.free < 2 * reserve::MAX_RESERVE);
     if is_disk_low {
-        // RocksDB would allocate its log files in advance, with the space that draining needs.
+        // RocksDB would preallocate its log files, using up the space that draining needs.
         tuning = tuning.get_options_from_string("allow_fallocate=false")?;
     }
     let mut db = rebuild::open_database(data, &tuning, open)?;
@@ -196,10 +197,11 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     }))
 }
 
-/// Reads a whole column family. Damage outside the logs cannot be repaired entry by entry, so it is reported now.
+/// Reads a whole column family to detect damage. Damage outside the logs cannot be repaired entry by entry, so it is
+/// reported at startup.
 ///
-/// A scan skips the blocks that a range deletion covers, but a seek or a compaction would fail on them later. So the
-/// deleted rows are read too, unless a rebuild is about to drop them.
+/// A scan skips the blocks that a range deletion covers, but a seek or a compaction would fail on them later. Deleted
+/// rows are therefore read too, unless a rebuild is about to drop them.
 fn verify(db: &DB, family: &'static str, with_deleted: bool) -> Result<(), StoreError> {
     let mut options = ReadOptions::default();
     #[allow(deprecated, reason = "it is deprecated as an optimization, and nothing else reads those blocks")]
@@ -233,20 +235,20 @@ impl Database {
         identity::node_id(&self.identity.name)
     }
 
-    /// The disk identity that was drawn when the directory was made.
+    /// The disk identity, chosen at random when the directory was created.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.identity.incarnation
     }
 
-    /// Whether release 0.1.0 has made the directory.
+    /// Whether release 0.1.0 created the directory.
     #[must_use]
     pub fn is_of_first_release(&self) -> bool {
         self.identity.is_of_first_release
     }
 
-    /// Counts one more start of the node's process, durably. Call it once per process, before the process
-    /// answers anybody (§1, boot).
+    /// Durably increments the boot counter. Call this once per process, before the process replies to any request (§1,
+    /// boot).
     ///
     /// # Errors
     /// If the disk fails.
@@ -271,7 +273,8 @@ impl Database {
         let is_new = self.cluster()?.is_none();
         identity::set_cluster(&self.logs.db, cluster)?;
         if is_new && self.logs.is_rolled_back() {
-            // The directory joins as it is, so nothing has to be kept for a newer state of its database.
+            // The directory joins in its current state, so no data needs to be preserved for a newer state of its
+            // database.
             self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())?;
         }
         Ok(())
@@ -283,18 +286,18 @@ impl Database {
         self.found
     }
 
-    /// A recent sequence number up to which everything is on disk, and whose loss a start would detect. Other nodes are
-    /// told, so that they notice if this disk is restored from a copy (§5.5).
+    /// A recent sequence number up to which all writes are durable, and whose loss the next startup would detect. It is
+    /// sent to other nodes, so that they can detect if this disk is restored from a copy (§5.5).
     #[must_use]
     pub fn vouched(&self) -> u64 {
         self.logs.vouched.lock().confirmed()
     }
 
-    /// Checks that the database has everything that was vouched for, according to the file beside it
-    /// (§5.5) and to `told`, the number that other nodes were told.
+    /// Checks that the database has all acknowledged writes (§5.5), according to the file `vouched` and to `announced`,
+    /// the number that other nodes have received.
     ///
     /// # Errors
-    /// [`StoreError::RolledBack`] if something is missing.
+    /// [`StoreError::RolledBack`] if writes are missing.
     pub fn check_age(&self, told: u64) -> Result<(), StoreError> {
         let vouched = told.max(self.found_vouched);
         if self.found < vouched {
@@ -303,22 +306,20 @@ impl Database {
         Ok(())
     }
 
-    /// Gives the directory the identity of a new disk, because it is older than what it has vouched for
-    /// (§5.5). The new disk has vouched for nothing, belongs to no cluster, and has no vote in a catalog.
-    /// The queues' logs stay, and are treated like those of any replica that was away (§5.2). The process
-    /// must start again afterwards.
+    /// Gives the directory the identity of a new disk, because it has lost acknowledged writes (§5.5). The new disk has
+    /// acknowledged nothing, belongs to no cluster, and has no vote in a catalog. The queues' logs are kept, and are
+    /// treated like those of any returning replica (§5.2). The process must restart afterwards.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn begin_anew(&self) -> Result<(), StoreError> {
         identity::begin_anew(&self.logs.db)?;
-        // Only after that: if the process ended in between, the old state would otherwise pass for the
-        // newest one.
+        // The order matters. In the reverse order, a crash between the two steps would hide the rollback.
         self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())
     }
 
-    /// Lets the node continue alone, in a new cluster with this id. Its catalog is given as rows of
-    /// `raft-state`. The disk is accepted as it is, even if it lacks something that it has vouched for.
+    /// Makes the node the only member of a new cluster with this id, whose catalog is given as rows of `raft-state`.
+    /// The disk is accepted in its current state, even if it has lost acknowledged writes.
     ///
     /// # Errors
     /// If the disk fails.
@@ -327,8 +328,8 @@ impl Database {
         self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())
     }
 
-    /// Stops cleanly: everything that was written is on disk when this returns, and is vouched for (§5.5).
-    /// The boot is noted as clean, so that copies for which it vouched in memory count as whole (§5.7).
+    /// Shuts down cleanly. When this returns, all writes are durable and recorded in the file `vouched` (§5.5). The
+    /// boot is marked as clean, so that replicas that acknowledged entries on receipt count as complete (§5.7).
     ///
     /// # Errors
     /// If the disk fails.
@@ -373,14 +374,13 @@ fn database_options(options: &Options) -> rocksdb::Options {
     db.create_if_missing(true);
     db.create_missing_column_families(true);
     db.set_db_write_buffer_size(options.all_memtables_bytes);
-    // The small families are flushed together with the log's, so that no WAL file is kept for a few of
-    // their bytes. So each WAL file covers one memtable, and is as long as the recycled file that it
-    // replaces. That matters because truncating a file by 30 MB has taken 59 ms.
+    // The small families are flushed together with the log's, so that their few bytes do not keep a WAL file alive.
+    // Each WAL file then covers one memtable, and is as long as the recycled file that it replaces. This avoids
+    // truncations, which were measured at 59 ms for 30 MB.
     db.set_atomic_flush(true);
-    // A recycled WAL file has its blocks already, so that an fdatasync need not
-    // write metadata. Recycling needs point-in-time recovery, which stops
-    // silently at the first bad block; `Vouched` notices if that was not the
-    // last write.
+    // A recycled WAL file has its blocks allocated, so fdatasync need not write metadata. Recycling requires
+    // point-in-time recovery, which stops silently at the first bad block. `SyncedSequence` detects if that block was
+    // not the last write.
     db.set_recycle_log_file_num(4);
     db.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     db.set_max_background_jobs(2);
@@ -393,8 +393,8 @@ fn database_options(options: &Options) -> rocksdb::Options {
     db
 }
 
-/// For the log: large values that are written once, read in order if at all, and deleted by range.
-/// Young levels are not compressed, since most entries are deleted before they get further down.
+/// Options for the log: large values that are written once, read sequentially if at all, and deleted by range. The
+/// upper levels are not compressed, because most entries are deleted before they reach the last one.
 fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
     let mut family = rocksdb::Options::default();
     let mut tables = tables(cache);
@@ -404,7 +404,7 @@ fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
     tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     tables.set_partition_filters(true);
     family.set_block_based_table_factory(&tables);
-    // The sweeper enables them while the disk has room.
+    // The sweeper enables compactions while the disk has room.
     family.set_disable_auto_compactions(true);
     family.set_write_buffer_size(options.memtable_bytes);
     family.set_max_write_buffer_number(3);
@@ -414,7 +414,7 @@ fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
     family
 }
 
-/// For small records that are read by key.
+/// Options for small records that are read by key.
 fn small_family(cache: &Cache) -> rocksdb::Options {
     let mut family = rocksdb::Options::default();
     family.set_block_based_table_factory(&tables(cache));
@@ -436,7 +436,8 @@ fn tables(cache: &Cache) -> BlockBasedOptions {
     tables
 }
 
-/// RocksDB reports this as "IO error: While lock file: …/LOCK: Resource temporarily unavailable".
+/// Recognizes a locked directory, which RocksDB reports as "IO error: While lock file: …/LOCK: Resource temporarily
+/// unavailable".
 fn explain_lock(error: rocksdb::Error, path: &Path) -> StoreError {
     if ["While lock file", "lock hold by current process"].iter().any(|cause| error.as_ref().contains(cause)) {
         return StoreError::Locked { path: PathBuf::from(path) };

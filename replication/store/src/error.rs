@@ -1,4 +1,4 @@
-//! The errors of the store, worded so that an operator knows what to do.
+//! The errors of the store. Their messages tell the operator what to do.
 
 use std::path::{Path, PathBuf};
 
@@ -6,8 +6,8 @@ use warren_replication::types::{Index, QueueId};
 
 use crate::identity::ClusterId;
 
-/// Whether an error means that the machine is short of something that it may have again later: disk
-/// space, open files, or memory. RocksDB and Raft report such causes only as text.
+/// Whether an error reports a temporary shortage of disk space, file descriptors or memory. RocksDB and Raft report
+/// such causes only as text.
 #[must_use]
 pub fn is_shortage(error: &dyn std::error::Error) -> bool {
     const CAUSES: [&str; 4] =
@@ -16,8 +16,8 @@ pub fn is_shortage(error: &dyn std::error::Error) -> bool {
     CAUSES.iter().any(|cause| text.contains(cause))
 }
 
-/// Whether a write has failed because a compaction could not read one of RocksDB's tables. The next start replaces the
-/// table.
+/// Whether a write has failed because a compaction could not read one of RocksDB's tables. The next startup replaces
+/// the table.
 #[must_use]
 pub fn is_table_damage(error: &dyn std::error::Error) -> bool {
     const CAUSES: [&str; 3] = ["Corruption", "While pread", "While open a file for random read"];
@@ -53,8 +53,8 @@ const ADVICE: [(&[&str], &str); 5] = [
     ),
 ];
 
-/// An error of the store. Only errors that are a shortage ([`is_shortage`]) may be retried, and
-/// writes never: after a failed write, what is on disk is unknown until the store is opened again.
+/// An error of the store. Only a resource shortage ([`is_shortage`]) may be retried, and never for a write: after a
+/// failed write, the contents of the disk are unknown until the store is reopened.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process has the directory open.
@@ -72,7 +72,7 @@ pub enum StoreError {
     OtherNode {
         /// The database directory.
         path: PathBuf,
-        /// The name that it was written under.
+        /// The name stored in the directory.
         found: String,
         /// The configured name.
         expected: String,
@@ -82,7 +82,7 @@ pub enum StoreError {
     OtherCluster {
         /// The cluster that the directory belongs to.
         stored: ClusterId,
-        /// The cluster that it was to be bound to.
+        /// The cluster that the node tried to join.
         given: ClusterId,
     },
     /// The directory has a format that this version of the program does not read.
@@ -109,7 +109,7 @@ pub enum StoreError {
         /// The remedy to show the operator.
         advice: &'static str,
     },
-    /// The disk lacks the room that opening the directory needs.
+    /// The disk has too little free space to open the directory.
     #[error(
         "No space left on device: the disk of {} has {} KiB free; {} MiB are required",
         path.display(), free >> 10, required >> 20
@@ -122,8 +122,8 @@ pub enum StoreError {
         /// The required bytes.
         required: u64,
     },
-    /// The database ends before what this node has vouched for. So the log is damaged or was rolled back; a
-    /// torn last write cannot cause this (§5.5).
+    /// The database ends before writes that this node has acknowledged, so its write-ahead log is damaged or was rolled
+    /// back. A torn last write cannot cause this (§5.5).
     #[error(
         "the write-ahead log ends at sequence {found}, but this node has acknowledged writes up to \
          {vouched}: the log is damaged, or the data directory was rolled back"
@@ -131,39 +131,39 @@ pub enum StoreError {
     RolledBack {
         /// The last sequence number in the database.
         found: u64,
-        /// The sequence number up to which everything is known to have been on disk.
+        /// The sequence number up to which all writes are known to have been durable.
         vouched: u64,
     },
-    /// A write does not continue its log.
+    /// A write would leave a gap in its log.
     #[error("queue {queue}: entry {expected} is missing from the log, found {found}")]
     Gap {
         /// The queue.
         queue: QueueId,
-        /// The index that should be there.
+        /// The expected index.
         expected: Index,
         /// The index that was found instead; 0 if there is none.
         found: Index,
     },
-    /// An entry or record on disk cannot be understood.
+    /// An entry or record on disk cannot be decoded.
     #[error("queue {queue}, index {index}: {reason}")]
     Damaged {
         /// The queue.
         queue: QueueId,
         /// The index of the entry; 0 for the queue's epoch, checkpoint or extent record.
         index: Index,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
-    /// The node's own record in the directory cannot be understood.
+    /// The node's identity record cannot be decoded.
     #[error("the node's identity in the data directory is damaged: {0}")]
     Identity(&'static str),
-    /// Nothing is written after a write has failed.
+    /// The store rejects all writes after a failed one.
     #[error("an earlier write to the data directory has failed; its cause is in the log")]
     Stopped,
     /// RocksDB failed.
     #[error("RocksDB: {0}")]
     Rocks(#[from] rocksdb::Error),
-    /// A file beside the database could not be read or written.
+    /// A file outside RocksDB could not be read or written.
     #[error("{}: {source}", path.display())]
     File {
         /// The file or directory.
@@ -174,12 +174,12 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Adds a path to the error of an operation on it.
+    /// Returns a function that adds a path to an I/O error.
     pub(crate) fn file(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::File { path: path.to_owned(), source }
     }
 
-    /// Adds advice to an error that keeps the data directory from opening, unless it has some or is temporary.
+    /// Adds a remedy to an error from opening the data directory, unless the error already has one or is temporary.
     pub(crate) fn with_advice(self, data: &Path) -> Self {
         if is_shortage(&self) || matches!(self, Self::Locked { .. } | Self::OtherNode { .. } | Self::Format { .. }) {
             return self;

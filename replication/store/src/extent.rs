@@ -1,14 +1,14 @@
-//! The range of indices that a queue's log holds. Both stores keep one per queue in memory, so that
-//! reads start at a known key. Every write is checked against it, so that a gap is noticed when it
-//! would be made, not when somebody needs the missing entries.
+//! The range of indexes that a queue's log holds. Both stores keep one per queue in memory, so that reads start at a
+//! known key. Every write is checked against it, so that a gap is detected before it is written rather than when the
+//! missing entries are needed.
 
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 
 use crate::error::StoreError;
 
-/// The indices `first..next`. All zero means that the log is empty and the next append may begin
-/// anywhere (a new queue, or one whose copy was just replaced).
+/// The indexes `first..next`. All zero means that the log is empty and the next append may start at any index, as in a
+/// new queue or after a checkpoint was installed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) first: u64,
@@ -49,7 +49,7 @@ impl Extent {
         })
     }
 
-    /// The indices in both extents. While a commit is in progress, readers may only rely on these.
+    /// The intersection of two extents. While a commit is in progress, readers may rely only on these indexes.
     pub(crate) fn common(self, other: Self) -> Self {
         let first = self.first.max(other.first);
         Self { first, next: self.next.min(other.next).max(first) }

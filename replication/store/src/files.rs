@@ -35,7 +35,8 @@ pub(crate) fn has_extension(file: &Path, extension: &str) -> bool {
     file.extension().is_some_and(|found| found == extension)
 }
 
-/// Refuses a directory that RocksDB would damage further, and drops the cache of the files that RocksDB recovers from.
+/// Rejects a directory that RocksDB would damage further, and evicts the files that RocksDB recovers from the page
+/// cache.
 pub(crate) fn prepare_recovery(data: &Path) -> Result<(), StoreError> {
     let (database, segments) = (list(&data.join("db"))?, list(&data.join("segments"))?);
     let is_manifest =
@@ -52,7 +53,7 @@ pub(crate) fn prepare_recovery(data: &Path) -> Result<(), StoreError> {
         } else {
             Ok(())
         };
-        // A process that has the database open deletes files. RocksDB's lock reports that process.
+        // Another process that has the database open may delete files. RocksDB's lock reports that process later.
         checked
             .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
             .map_err(StoreError::file(file))?;

@@ -1,6 +1,5 @@
-//! The identity of a data directory: the node's name, the incarnation that was drawn when the directory
-//! was made, the boot counter, and the cluster's id. All are in the `meta` column family, under
-//! keys that begin with `n`.
+//! The identity of a data directory: the node's name, the random incarnation chosen when the directory was created, the
+//! boot counter, and the cluster's id. All are in the `meta` column family, under keys that start with `n`.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -20,17 +19,16 @@ pub(crate) const FORMAT_WITH_SEGMENTS: u64 = 3;
 pub(crate) const FORMAT_4: u64 = 4;
 
 const KEY_FORMAT: &[u8] = b"n/format";
-/// The version of the program that made the directory. The first release did not write it.
+/// The version of the program that created the directory. The first release did not write it.
 const KEY_MADE_BY: &[u8] = b"n/made-by";
 const KEY_NAME: &[u8] = b"n/name";
 const KEY_INCARNATION: &[u8] = b"n/incarnation";
 const KEY_BOOT: &[u8] = b"n/boot";
 const KEY_CLUSTER: &[u8] = b"n/cluster";
-/// The boots that ended with everything on disk: the latest of them, and those before it without a
-/// gap. Stored as the first and the last number.
+/// The latest unbroken range of boots that shut down cleanly, stored as the first and the last number.
 const KEY_CLEAN: &[u8] = b"n/clean";
 
-/// A cluster's id. It is drawn by the node that forms the cluster, and the same on all nodes.
+/// A cluster's id. The node that forms the cluster chooses it at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
@@ -57,8 +55,8 @@ pub(crate) struct Identity {
     pub(crate) format: u64,
 }
 
-/// Reads the directory's identity, or draws and stores one if the directory is new. Refuses a directory of
-/// another node or format. `was_used` tells whether the files beside the database show that it had an identity.
+/// Reads the directory's identity, or creates one if the directory is new. Rejects a directory of another node or an
+/// unknown format. `was_used` is true if the files next to the database show that it once had an identity.
 pub(crate) fn establish(db: &DB, path: &Path, name: &str, was_used: bool) -> Result<Identity, StoreError> {
     let Some(format) = get_u64(db, KEY_FORMAT)? else {
         if was_used {
@@ -94,8 +92,7 @@ pub(crate) fn set_format(db: &DB, format: u64) -> Result<(), StoreError> {
     put_u64(db, KEY_FORMAT, format)
 }
 
-/// Gives the directory the identity of a new disk: a new incarnation, no cluster, and nothing of a
-/// catalog.
+/// Gives the directory the identity of a new disk: a new incarnation, no cluster and no catalog.
 pub(crate) fn begin_anew(db: &DB) -> Result<(), StoreError> {
     let meta = column(db, META)?;
     let mut batch = WriteBatch::default();
@@ -122,14 +119,14 @@ pub(crate) fn begin_alone(db: &DB, cluster: ClusterId, state: &[(&'static [u8], 
     Ok(db.write_opt(batch, &synced())?)
 }
 
-/// Counts one more start of the node. Returns its number once that is on disk.
+/// Increments the boot counter, and returns the new value once it is on disk.
 pub(crate) fn next_boot(db: &DB) -> Result<Boot, StoreError> {
     let boot = Boot(get_u64(db, KEY_BOOT)?.unwrap_or(0) + 1);
     put_u64(db, KEY_BOOT, boot.0)?;
     Ok(boot)
 }
 
-/// The boots that are known to have ended with everything on disk.
+/// The boots that are known to have shut down cleanly.
 pub(crate) fn clean(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
     let Some(bytes) = db.get_cf(column(db, META)?, KEY_CLEAN)? else { return Ok(Boot(1)..=Boot(0)) };
     let bytes = bytes.try_into().map_err(|_| StoreError::Identity("a number of the wrong size"))?;
@@ -137,10 +134,10 @@ pub(crate) fn clean(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
     Ok(Boot((boots >> 64) as u64)..=Boot(boots as u64))
 }
 
-/// Notes that this boot has ended cleanly. When this returns, everything that it wrote is on disk.
+/// Records a clean shutdown of this boot. When this returns, all of its writes are on disk.
 pub(crate) fn end(db: &DB, boot: Boot) -> Result<(), StoreError> {
     if get_u64(db, KEY_BOOT)? != Some(boot.0) {
-        // The directory has become that of a new disk, and this boot belongs to the old one.
+        // The identity was reset, and this boot belongs to the old one.
         return Ok(db.flush_wal(true)?);
     }
     let before = clean(db)?;
@@ -155,7 +152,7 @@ pub(crate) fn cluster(db: &DB) -> Result<Option<ClusterId>, StoreError> {
     Ok(get_u64(db, KEY_CLUSTER)?.map(ClusterId))
 }
 
-/// Binds the directory to a cluster permanently. Refuses if it belongs to another one.
+/// Binds the directory to a cluster permanently. Fails if it belongs to another cluster.
 pub(crate) fn set_cluster(db: &DB, given: ClusterId) -> Result<(), StoreError> {
     match cluster(db)? {
         Some(stored) if stored == given => Ok(()),

@@ -1,9 +1,8 @@
 //! The keys of the queues' data in RocksDB.
 //!
-//! In `log`, the key of an entry is (queue id, index), both big-endian. If the entry is in a segment, the key has
-//! one more byte and the value is its location. In `meta`, a queue has up to four records under (`q`, queue id,
-//! kind): its epoch, its checkpoint, the first index of its log, and the process that vouched for what it had
-//! received.
+//! In `log`, the key of an entry is (queue id, index), both big-endian. If the entry is in a segment, the key has one
+//! more byte and the value is its location. In `meta`, a queue has up to four records under (`q`, queue id, kind): its
+//! epoch, its checkpoint, the first index of its log, and the process that acknowledged entries on receipt.
 
 use warren_replication::types::{Index, QueueId};
 

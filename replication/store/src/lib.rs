@@ -1,15 +1,15 @@
-//! Storage for the logs of a node's queues: the trait [`LogStore`] with two implementations, the
-//! [`Database`] (RocksDB, and segments for large entries) and the [`MemoryStore`] for tests and simulations (one test suite runs
-//! against both). Also the node's identity on its disk, and the [`GroupCommit`] thread, which
-//! combines the writes of all shards into one fsync.
+//! Storage for the logs of a node's queues.
 //!
-//! The store knows nothing of epochs or commits. It keeps bytes under (queue, index) and promises
-//! four things:
+//! The trait [`LogStore`] has two implementations, which share one test suite: [`Database`] uses RocksDB, with segment
+//! files for large entries, and [`MemoryStore`] serves tests and simulations. The crate also stores the node's
+//! identity, and provides the [`GroupCommit`] thread, which combines the writes of all shards into one fsync.
 //!
-//! * what [`LogStore::commit`] has returned `Ok` for survives a power loss;
-//! * of what was written but not synced, a power loss can only take a suffix;
-//! * a batch is stored as a whole or not at all;
-//! * a read returns the entry that was last written under its key, or bytes that fail the entry's checksum.
+//! The store does not interpret epochs or commit indexes. It keeps bytes under (queue, index), and guarantees:
+//!
+//! - Writes survive a power loss once [`LogStore::commit`] has returned `Ok`.
+//! - A power loss drops at most a suffix of the unsynced writes.
+//! - A batch is stored atomically.
+//! - A read returns the entry that was last written under its key, or bytes that fail the entry's checksum.
 
 mod aside;
 mod database;
@@ -59,9 +59,9 @@ pub struct StoredQueue {
     pub checkpoint: Option<Bytes>,
     /// The first index in the log, and the one after the last; equal if the log is empty.
     pub log: (Index, Index),
-    /// The process that vouched for what it had received (§5.7), unless that was withdrawn.
+    /// The process that acknowledged entries on receipt (§5.7), unless that marker was cleared.
     pub received: Option<Boot>,
-    /// Whether that process may have ended before all of it was on disk.
+    /// Whether that process may have crashed with unsynced writes.
     pub unsynced: bool,
 }
 
@@ -70,35 +70,35 @@ pub struct StoredQueue {
 /// `commit`, `write` and `sync` are called from the [`GroupCommit`] threads; `read`, `recover` and
 /// `entries` may be called from any thread at the same time.
 pub trait LogStore: Send + Sync + 'static {
-    /// Carries out the writes in order and atomically. Returns once they are on disk. `None` deletes
-    /// everything that is stored of a queue.
+    /// Applies the writes in order and atomically, and returns once they are on disk. `None` deletes all data of a
+    /// queue.
     ///
     /// # Errors
-    /// If the disk fails, or a write does not continue its log. The caller must end the process: what is on
-    /// disk is unknown then, and a failed fsync must never be tried again (§1, durable index).
+    /// The disk has failed, or a write would leave a gap in its log. The caller must terminate the process: the
+    /// contents of the disk are unknown, and a failed fsync must never be retried (§1, durable index).
     fn commit(&self, batch: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
         self.write(batch)?;
         self.sync()
     }
 
-    /// Carries out the writes in order and atomically. Returns once they can be read. They survive the end
-    /// of the process, but a power loss may take any suffix of what was written since the last sync.
+    /// Applies the writes in order and atomically, and returns once they are readable. They survive a process crash,
+    /// but a power loss may drop any suffix of the writes since the last sync.
     ///
     /// # Errors
-    /// As `commit`.
+    /// See [`LogStore::commit`].
     fn write(&self, batch: &[(QueueId, Option<Write>)]) -> Result<(), StoreError>;
 
-    /// Returns once everything written so far is on disk.
+    /// Returns once all earlier writes are on disk.
     ///
     /// # Errors
-    /// As `commit`.
+    /// See [`LogStore::commit`].
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Prepares the write of an entry of at least [`STAGED_BYTES`], so that a later commit of the same buffer is
-    /// short. It may run beside commits.
+    /// Writes an entry of at least [`STAGED_BYTES`] in advance, so that a later commit of the same buffer is fast. It
+    /// may run concurrently with commits.
     ///
     /// # Errors
-    /// As `commit`.
+    /// See [`LogStore::commit`].
     fn stage(&self, _entry: &Bytes) -> Result<(), StoreError> {
         Ok(())
     }
@@ -106,14 +106,14 @@ pub trait LogStore: Send + Sync + 'static {
     /// Lets the store use storage format 3, because the node can no longer be rolled back to an earlier release.
     fn allow_format_3(&self) {}
 
-    /// The same for storage format 4.
+    /// Like [`LogStore::allow_format_3`], for storage format 4.
     fn allow_format_4(&self) {}
 
-    /// Announces that entries which are written in the next seconds will probably be read.
+    /// Hints that entries written in the next few seconds will probably be read.
     fn expect_reads(&self) {}
 
-    /// Entries from `first` on, without gaps: about `max_bytes`, but at least one. Returns fewer or none if
-    /// they are not there (released, truncated, or not yet written).
+    /// Reads consecutive entries from `first` on: about `max_bytes`, but at least one entry. Returns fewer or none if
+    /// they are released, truncated or not written yet.
     ///
     /// An entry that is missing, unreadable, misplaced or stale is returned empty, and [`Write::Rewrite`] repairs it.
     /// The caller verifies each entry's own checksum (`warren_replication::record::check`), which covers other damage.
@@ -122,18 +122,17 @@ pub trait LogStore: Send + Sync + 'static {
     /// If the machine is [short of a resource](is_shortage).
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError>;
 
-    /// All queues of which anything is stored, in id order.
+    /// All queues that have stored data, in id order.
     ///
     /// # Errors
-    /// If the disk fails; [`StoreError::Damaged`] if a record cannot be understood.
+    /// The disk has failed, or a record cannot be decoded ([`StoreError::Damaged`]).
     fn recover(&self) -> Result<Vec<StoredQueue>, StoreError>;
 
-    /// Passes a queue's entries to `visit`, in order and without gaps. It skips those before `from`, unless the
+    /// Passes a queue's entries to `visit`, in order and without gaps. Entries before `from` are skipped, unless the
     /// store knows of damage. Damaged entries are empty, as with [`LogStore::read`].
-    /// If `visit` returns an error, this ends with it.
     ///
     /// # Errors
-    /// A shortage, or the error of `visit`.
+    /// A resource shortage, or the first error of `visit`.
     fn entries(
         &self,
         queue: QueueId,

@@ -1,8 +1,8 @@
-//! The queues' logs in RocksDB and segments, and how they are read. `writing.rs` changes them.
+//! Reads the queues' logs from RocksDB and segments. `writing.rs` modifies them.
 //!
-//! Range deletes free the space at the front of a log, and the sweeper frees it where entries were
-//! overwritten by smaller ones. Reads start at the known first index, never at the bare queue
-//! prefix, since a seek over many deleted keys takes seconds.
+//! Range deletes free the space at the front of a log, and the sweeper frees it where entries were overwritten by
+//! smaller ones. Reads start at the known first index, never at the bare queue prefix, because a seek over many deleted
+//! keys takes seconds.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::vouched::Vouched;
 use crate::writing::Writer;
 use crate::{LogStore, StoredQueue, manifest, rebuild, sweeper};
 
-/// A damaged entry counts as this many bytes of a read, which bounds their number.
+/// A damaged entry counts as this many bytes, which bounds the number of damaged entries per read.
 const DAMAGED_BYTES: usize = 1 << 10;
 
 /// The part of a [`Database`] that its threads share.
@@ -66,7 +66,7 @@ impl LogStore for Database {
 
     fn stage(&self, entry: &Bytes) -> Result<(), StoreError> {
         match self.logs.uses_segments().then(|| self.logs.segments.stage(entry)) {
-            // The commit then stores the entry itself.
+            // Without staging, the commit stores the entry itself.
             Some(Err(error)) if is_shortage(&error) => Ok(()),
             staged => staged.unwrap_or(Ok(())),
         }
@@ -92,7 +92,7 @@ impl LogStore for Database {
             entries.push(entry);
             Ok(bytes < max_bytes)
         })?;
-        // A read of one entry is a probe of a search.
+        // A read of a single entry is a search probe, not a sequential read.
         if reader.has_read() && max_bytes > 1 {
             self.expect_reads();
             if bytes >= max_bytes {
@@ -162,7 +162,7 @@ impl Logs {
         self.may_use_format_4.load(Relaxed)
     }
 
-    /// Whether the database is older than the files beside it. It is then no evidence that data is unused.
+    /// Whether the database is older than the files next to it. If so, it is no evidence that data is unused.
     pub(crate) fn is_rolled_back(&self) -> bool {
         let vouched = self.vouched.lock().sequence();
         self.db.latest_sequence_number() < vouched
@@ -175,7 +175,7 @@ impl Logs {
         self.vouched.lock().note(sequence)
     }
 
-    /// Has the next start rebuild the tables if a write has failed because one of them is damaged.
+    /// Schedules a rebuild of the tables for the next startup, if a write has failed because a table is damaged.
     pub(crate) fn note_failed_write(&self, error: &StoreError) {
         if is_table_damage(error)
             && let Err(error) = rebuild::request(&self.data)
@@ -197,9 +197,8 @@ impl Logs {
         visit: impl FnMut(Index, Bytes) -> Result<bool, StoreError>,
     ) -> Result<SegmentReader<'_>, StoreError> {
         let mut reader = self.segments.reader();
-        // The extent only covers entries that are there both before and after a commit in progress. The
-        // view is fixed while the extents are locked. So it contains all of these entries,
-        // whatever is committed meanwhile.
+        // The extent covers only entries that exist both before and after a commit in progress. The snapshot is taken
+        // while the extents are locked, so it contains all of those entries regardless of concurrent commits.
         let extents = self.extents.read();
         let extent = extents.get(&queue).copied().unwrap_or_default();
         if !(extent.first..extent.next).contains(&first.0) {
@@ -217,7 +216,7 @@ impl Logs {
     }
 }
 
-/// Finds out where each log begins (from its record) and ends (from its last key).
+/// Loads the extent of each log: the start from its record, and the end from its last key.
 pub(crate) fn load_extents(db: &DB) -> Result<FxHashMap<QueueId, Extent>, StoreError> {
     let (view, mut extents) = (View::new(db), FxHashMap::default());
     scan_meta(db, |queue, kind, value| {

@@ -1,5 +1,5 @@
-//! Detects a manifest that has lost its end. RocksDB takes that for a torn write: it opens with fewer tables, deletes
-//! the others, and replays a newer write-ahead log on top, so that no sequence number shows the loss.
+//! Detects a truncated manifest. RocksDB treats a truncation as a torn write: it opens with fewer tables, deletes the
+//! others, and replays a newer write-ahead log on top, so that no sequence number reveals the loss.
 //!
 //! The file `db/manifest-checksum` therefore records the part of the manifest that is known to be on disk: a line with
 //! the manifest's name, a length, the CRC-32C of that many bytes, and the CRC-32C of these three fields.
@@ -65,7 +65,7 @@ pub(crate) struct Recorder {
     database: PathBuf,
     /// The file stays open, so that a failure of RocksDB's own fsync is reported here too.
     manifest: Option<Reading>,
-    /// After a failed fsync, the page cache no longer tells what is on disk.
+    /// Set after a failed fsync, when the page cache no longer reflects the disk.
     has_failed: bool,
 }
 
@@ -74,7 +74,7 @@ impl Recorder {
         Self { database, manifest: None, has_failed: false }
     }
 
-    /// Records what RocksDB has appended. A failure only leaves an older record, or none.
+    /// Records the bytes that RocksDB has appended. A failure is harmless: it leaves an older record, or none.
     pub(crate) fn update(&mut self) {
         if !self.has_failed
             && let Err(error) = self.try_update()

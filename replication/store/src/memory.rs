@@ -1,6 +1,5 @@
-//! The store for tests and simulations. It makes the same promises as the database, and can
-//! simulate a power loss: [`MemoryStore::crash`] loses all or any suffix of what was written but
-//! not synced, as a real disk may.
+//! An in-memory store for tests and simulations. It gives the same guarantees as the database, and can simulate a power
+//! loss: [`MemoryStore::crash`] drops any suffix of the unsynced writes, as a real disk may.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +23,11 @@ pub struct MemoryStore {
 
 #[derive(Debug, Default)]
 struct Disk {
-    /// What reads see.
+    /// The state that reads see.
     now: Queues,
-    /// What survives a crash.
+    /// The state that survives a crash.
     synced: Queues,
-    /// The batches between the two.
+    /// The batches that are in `current` but not in `synced`.
     unsynced: Vec<Batch>,
     crashed: bool,
 }
@@ -51,10 +50,10 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// Simulates a power loss: of the batches that were written but not synced, the oldest `keep` survive.
+    /// Simulates a power loss, which the oldest `keep` unsynced batches survive.
     ///
     /// # Errors
-    /// None that `write` has not given before.
+    /// None in practice, because `write` has already validated each batch.
     pub fn crash(&self, keep: usize) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
         disk.unsynced.truncate(keep);
@@ -67,7 +66,7 @@ impl MemoryStore {
 }
 
 fn apply(queues: &mut Queues, batch: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
-    // A batch is applied as a whole or not at all, so check it first.
+    // A batch must be applied atomically, so validate it first.
     let mut extents: BTreeMap<QueueId, Extent> = BTreeMap::new();
     for (queue, write) in batch {
         let before = extents

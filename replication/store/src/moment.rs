@@ -1,4 +1,4 @@
-//! The stored queues as they were at one moment, while writes continue. Backups are read from this.
+//! A point-in-time snapshot of the stored queues, from which backups are read while writes continue.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::logs::visit_entries;
 use crate::segments::SegmentReader;
 use crate::view::View;
 
-/// What a database held at one moment. The disk does not get the space of it back while this lives.
+/// A snapshot of a database. The disk space of its data is not reclaimed until it is dropped.
 pub struct Moment<'a> {
     database: &'a Database,
     view: View<'a>,
     segments: SegmentReader<'a>,
 }
 
-/// A queue at that moment, without its entries.
+/// A queue in a snapshot, without its entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copied {
     /// Its last checkpoint, if there was one.
@@ -29,14 +29,14 @@ pub struct Copied {
 }
 
 impl Database {
-    /// Keeps the present moment, calls `begun`, and lets no write of a queue end for as long as `hold`.
+    /// Takes a snapshot, calls `started`, and blocks the completion of all queue writes for the duration `hold`.
     ///
-    /// What depends on a write, such as a confirm, waits for its end. So if several nodes do this at the
-    /// same time, and there is an instant at which all of them hold, they have kept one moment of the
-    /// cluster: nothing that one of them has kept was caused by anything that another one lacks.
+    /// Effects of a write, such as a confirm, wait for its completion. If several nodes take a snapshot and their holds
+    /// overlap at some instant, the snapshots therefore form a consistent cut of the cluster: no snapshot contains an
+    /// effect whose cause is missing from another.
     pub fn moment(&self, hold: Duration, begun: impl FnOnce()) -> Moment<'_> {
         let segments = self.logs.segments.reader();
-        // Every write takes this lock before it ends.
+        // Every write takes this lock before it completes.
         let held = self.logs.extents.read();
         let view = View::new(&self.logs.db);
         begun();
@@ -48,7 +48,7 @@ impl Database {
 }
 
 impl Moment<'_> {
-    /// A queue; `None` if nothing was stored of it.
+    /// Looks up a queue. Returns `None` if it had no stored data.
     ///
     /// # Errors
     /// If the disk fails, or a record is damaged.

@@ -1,7 +1,7 @@
-//! Replaces tables after a compaction has failed on a damaged one. RocksDB accepts no write after that, and has no way
-//! to drop a block. So the node restarts, and copies all readable entries to new tables before it does anything else.
-//! An unreadable entry of a queue becomes an empty one, which the replica repairs (§5.4). The catalog's rows must all be
-//! readable, so only damage to its deleted rows is removed.
+//! Replaces the tables after a compaction has failed on a damaged one. RocksDB rejects all writes after such a failure,
+//! and cannot drop a single block. The node therefore restarts, and first copies all readable entries to new tables. An
+//! unreadable entry of a queue becomes an empty one, which the replica repairs (§5.4). All live rows of the catalog
+//! must be readable, so a rebuild removes only damage to its deleted rows.
 //!
 //! | In the data directory | Meaning |
 //! | --- | --- |
@@ -32,7 +32,7 @@ pub(crate) fn is_due(data: &Path) -> bool {
     data.join(DUE).is_dir() || data.join(COMPLETE).is_dir()
 }
 
-/// Has the next start rebuild the tables.
+/// Schedules a rebuild of the tables for the next startup.
 pub(crate) fn request(data: &Path) -> Result<(), StoreError> {
     let due = data.join(DUE);
     fs::create_dir_all(&due).map_err(StoreError::file(&due))?;
@@ -51,7 +51,7 @@ pub(crate) fn open_database(
     match open(options) {
         Err(error) if is_table_damage(&error) && data.join(COMPLETE).is_dir() => {
             tracing::warn!(%error, "discarding the tables of an interrupted rebuild");
-            // This also ignores errors in the write-ahead log, which the start that began the rebuild has flushed.
+            // This also ignores errors in the write-ahead log, which was flushed when the rebuild started.
             let mut lenient = options.clone();
             lenient.set_paranoid_checks(false);
             let mut db = open(&lenient)?;
@@ -89,7 +89,7 @@ pub(crate) fn run(db: &mut DB, data: &Path, options: impl Fn(&str) -> Options) -
             db.ingest_external_file_cf(column(db, family)?, tables)?;
         }
     }
-    // A partly deleted directory must not pass for a complete one.
+    // A partly deleted directory must not be mistaken for a complete one.
     fs::rename(&complete, &due).map_err(StoreError::file(&complete))?;
     sync_directory(data)?;
     fs::remove_dir_all(&due).map_err(StoreError::file(&due))
@@ -135,7 +135,7 @@ fn copy_logs(db: &DB, data: &Path, tables: &mut Tables<'_>) -> Result<(), StoreE
     damaged.iter().try_for_each(|table| keep(data, table))
 }
 
-/// Keeps a table with entries that were not repaired, because no other replica may have them.
+/// Preserves a table with unrepaired entries, because it may hold their only copy.
 fn keep(data: &Path, table: &str) -> Result<(), StoreError> {
     let aside = data.join("aside");
     let kept = aside.join(table);

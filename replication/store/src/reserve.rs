@@ -1,8 +1,8 @@
-//! Disk space that a node sets aside in the file `reserve`. Freeing space takes space: a start writes the write-ahead
-//! log to tables, acknowledgements are logged, and a compaction writes before it deletes. The file is deleted when
-//! one of these lacks room, and created again when the disk has recovered.
+//! Disk space that a node reserves in the file `reserve`. Freeing space requires space: startup flushes the write-ahead
+//! log to tables, acknowledgements are logged, and a compaction writes before it deletes. The file is deleted when one
+//! of these lacks room, and is created again when the disk has recovered.
 //!
-//! The file has blocks but no length, so copies of the data directory do not grow.
+//! The file has allocated blocks but a length of zero, so it does not enlarge copies of the data directory.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -13,7 +13,8 @@ use rustix::io::Errno;
 use crate::error::StoreError;
 
 const FILE: &str = "reserve";
-/// The size of the reserve in bytes, which exceeds that of all memtables. It is a quarter of a smaller disk.
+/// The size of the reserve in bytes, which exceeds that of all memtables. On a small disk, it is capped at a quarter of
+/// the disk.
 pub(crate) const MAX_RESERVE: u64 = 128 << 20;
 
 /// The space on the disk of a data directory.
@@ -23,7 +24,7 @@ pub struct DiskSpace {
     pub free: u64,
     /// The size that the reserve has on this disk, in bytes.
     reserve: u64,
-    /// Whether the reserve is set aside, and therefore not part of `free`.
+    /// Whether the reserve is allocated, and therefore not part of `free`.
     has_reserve: bool,
 }
 
@@ -42,7 +43,7 @@ impl DiskSpace {
         if self.has_reserve { self.free } else { self.free.saturating_sub(self.reserve) }
     }
 
-    /// Whether less is free than the reserve guarantees.
+    /// Whether the free space is smaller than the reserve.
     pub(crate) const fn is_low(self) -> bool {
         self.free < self.reserve
     }
@@ -61,8 +62,8 @@ pub fn make_room(data: &Path) -> Option<DiskSpace> {
     DiskSpace::of(data)
 }
 
-/// Sets the reserve aside if it is missing and that leaves enough room not to release it again. With `verify`, an
-/// existing file is allocated again, because a copied file has no blocks.
+/// Allocates the reserve if it is missing, provided that enough space remains not to release it again. With `verify`,
+/// an existing file is allocated again, because a copied file has no blocks.
 pub(crate) fn restore(data: &Path, verify: bool) -> Result<(), StoreError> {
     let Some(space) = DiskSpace::of(data) else { return Ok(()) };
     if (space.has_reserve && !verify) || space.free < space.reserve * 9 / 4 {

@@ -1,8 +1,8 @@
-//! Reads the keys of the logs from a RocksDB snapshot. A block that RocksDB cannot read affects only the entries in it.
+//! Reads the keys of the logs from a RocksDB snapshot, so that an unreadable block affects only the entries in it.
 //!
-//! An iterator merges all tables, so it fails at such a block even if newer values replace the block's entries. A
+//! An iterator merges all tables, so it fails at such a block even if newer values replace the block's entries. A point
 //! lookup stops at the newest value, and the tables' Bloom filters keep it away from blocks that lack its key. Reads
-//! therefore use lookups where an iterator fails.
+//! therefore fall back to lookups where an iterator fails.
 
 use std::ops::Range;
 
@@ -14,12 +14,12 @@ use crate::database::{LOG, META, column};
 use crate::error::{StoreError, is_shortage};
 use crate::keys::{CHECKPOINT, FIRST, Stored, decode_entry, entry_key, location_key, meta_key, number};
 
-/// How many bytes RocksDB reads ahead in a log. Not more than one read asks for, since the iterator takes
-/// what was read ahead with it.
+/// RocksDB's read-ahead for a log, in bytes. It does not exceed the size of one read, because the prefetched data is
+/// discarded with the iterator.
 const READ_AHEAD: usize = 256 << 10;
 /// The number of lookups after which another iterator is tried.
 const LOOKUPS: u64 = 256;
-/// No log has this many entries.
+/// An upper bound for the number of entries in a log.
 const MAX_ENTRIES: u64 = 1 << 40;
 
 /// The database at one point in time.
@@ -58,7 +58,7 @@ impl<'a> View<'a> {
     /// Visits each of these indexes in order, until `visit` returns false.
     ///
     /// # Errors
-    /// A shortage, or the error of `visit`.
+    /// A resource shortage, or the error of `visit`.
     pub(crate) fn walk(
         &self,
         queue: QueueId,
@@ -82,7 +82,7 @@ impl<'a> View<'a> {
                 next += 1;
                 iterator.next();
             }
-            // The iterator has ended, failed, or skipped a hole. The lookups tell which.
+            // The iterator has ended, failed, or skipped a gap. Point lookups determine which.
             for index in (next..end.min(next.saturating_add(LOOKUPS))).map(Index) {
                 if !self.look_up(queue, index.0, |stored| visit(index, stored))?? {
                     return Ok(());
@@ -129,7 +129,7 @@ impl<'a> View<'a> {
         if !iterator.valid() && iterator.status().is_ok() {
             return Ok(first);
         }
-        // A filter's false positive makes a single absent key unknown, so its predecessors are checked too.
+        // A Bloom filter's false positive can make one absent key unknown, so its predecessors are checked too.
         let may_exist = |index: u64| {
             (index.saturating_sub(2).max(first)..=index)
                 .try_fold(true, |all, index| Ok(all && self.presence(queue, index)? != Presence::Absent))

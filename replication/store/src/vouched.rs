@@ -1,13 +1,13 @@
-//! Up to where the write-ahead log is known to have been on disk, in a file beside the database
-//! (§5.5). Point-in-time recovery silently stops at the first bad block of the log. If that block
-//! was the last write, nobody was told of it, and all is well. If it was not, the node has lost
-//! something that it vouched for, and must not count as in sync. The file tells the two cases
-//! apart.
+//! Records the last synced sequence number of the write-ahead log in the file `vouched`, next to the database (§5.5).
 //!
-//! It lags by about [`INTERVAL`], so that it costs only one small fsync in that time. It does not
-//! help if the whole directory was restored from a copy. Other nodes notice that, since they are told
-//! the number too (§5.5). They are never told more than the file holds: otherwise a node could overlook
-//! the loss of its last writes, and a node that knew of them would refuse to join it.
+//! Point-in-time recovery silently stops at the first bad block of the log. If that block was the last write, the write
+//! was never acknowledged, and nothing is lost. Otherwise the node has lost acknowledged data, and must not count as in
+//! sync. The file distinguishes the two cases.
+//!
+//! The file lags by about [`INTERVAL`], so that it costs only one small fsync per interval. It cannot detect that the
+//! whole directory was restored from a copy. Other nodes detect that, because they receive the number too (§5.5). They
+//! never receive a higher number than the file holds: otherwise a node could overlook the loss of its last writes, and
+//! a peer that knew of those writes would refuse to join it.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -26,7 +26,7 @@ pub(crate) struct Vouched {
     /// The number in the file.
     sequence: u64,
     written: Option<Instant>,
-    /// The number up to which everything is known to be on disk.
+    /// The latest sequence number that is known to be synced.
     latest: u64,
 }
 
@@ -52,19 +52,20 @@ impl Vouched {
         Ok(Self { path: path.to_owned(), file, sequence, written: None, latest: 0 })
     }
 
-    /// The number in the file. A database that ends before it has lost something.
+    /// The number in the file. A database that ends before it has lost acknowledged writes.
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// The number in the file, as far as this process has confirmed it. A rolled-back database has less.
+    /// The number in the file, capped at what this process has synced. The cap applies to a rolled-back database.
     pub(crate) fn confirmed(&self) -> u64 {
         self.sequence.min(self.latest)
     }
 
-    /// Notes that everything up to `sequence` is on disk, but writes the file at most once per
-    /// [`INTERVAL`]. `sequence` must be read *before* the synced write that proves it: a concurrent write
-    /// without a sync may have got a higher number since.
+    /// Records that all writes up to `sequence` are on disk, but updates the file at most once per [`INTERVAL`].
+    ///
+    /// `sequence` must be read *before* the synced write that proves it, because a concurrent unsynced write may have
+    /// received a higher number since.
     pub(crate) fn note(&mut self, sequence: u64) -> Result<(), StoreError> {
         self.latest = self.latest.max(sequence);
         if self.written.is_some_and(|written| written.elapsed() < INTERVAL) {
@@ -73,8 +74,8 @@ impl Vouched {
         self.write(self.latest)
     }
 
-    /// Writes the number that [`Self::note`] has held back, once that is due. Otherwise the last writes before a pause
-    /// would stay unprotected until the next one.
+    /// Writes the number that [`Self::record`] has deferred, once it is due. Otherwise the last writes before a pause
+    /// would stay unprotected until the next write.
     pub(crate) fn catch_up(&mut self) -> Result<(), StoreError> {
         self.note(self.latest)
     }
@@ -87,7 +88,7 @@ impl Vouched {
         self.put(sequence)
     }
 
-    /// Sets the number even if it is lower: from then on only this much is vouched for.
+    /// Sets the number even if it is lower than the current one.
     pub(crate) fn begin_anew(&mut self, sequence: u64) -> Result<(), StoreError> {
         self.latest = sequence;
         self.put(sequence)

@@ -20,21 +20,21 @@ use crate::segments::{Active, Location, MIN_COMMIT, MIN_ENTRY, SMALL_FRAME, fing
 use crate::sweeper::{self, Request};
 use crate::{STAGED_BYTES, entries_of, weight};
 
-/// Room for the keys of a write. A batch that has to grow copies all that it has.
+/// The batch capacity reserved for the keys of one write. Growing a batch would copy all of its contents.
 const PER_WRITE: usize = 256;
 
-/// Small commits also get frames, once this many have followed each other within [`BUSY_GAP`]. A direct write is
-/// faster than a sync of RocksDB's log, but an occasional commit is not worth a segment.
+/// Small commits also get frames after this many have followed each other within [`BUSY_GAP`]. A direct write is faster
+/// than a sync of RocksDB's log, but an occasional commit is not worth a segment.
 const BUSY_COMMITS: u32 = 64;
 const BUSY_GAP: Duration = Duration::from_millis(20);
-/// The most bytes of such a commit. They are written to both the frame and RocksDB's log.
+/// The maximum size of such a commit, in bytes. Its data is written to both the frame and RocksDB's log.
 const SMALL_COMMIT: usize = 32 << 10;
 
 /// The state that successive writes share.
 #[derive(Default)]
 pub(crate) struct Writer {
     pub(crate) active: Option<Active>,
-    /// A sequence number within the last batch that has no frame. Later frames build on it.
+    /// A sequence number within the last batch that has no frame. Later frames depend on that batch.
     unframed: u64,
     /// Whether that batch may not be on disk.
     is_unsynced: bool,
@@ -50,7 +50,7 @@ impl Writer {
         Self { format, ..Self::default() }
     }
 
-    /// Counts a commit, and returns whether it is one of many.
+    /// Counts a commit, and returns whether it is part of a burst.
     fn count_commit(&mut self) -> bool {
         let now = Instant::now();
         let before = self.streak.filter(|(last, _)| now - *last < BUSY_GAP).map_or(0, |(_, count)| count);
@@ -58,14 +58,14 @@ impl Writer {
         before >= BUSY_COMMITS
     }
 
-    /// Fails after a failed write, whichever thread made it: what is on disk is unknown then.
+    /// Fails if any thread's write has failed, because the contents of the disk are then unknown.
     pub(crate) const fn check(&self) -> Result<(), StoreError> {
         if self.has_failed { Err(StoreError::Stopped) } else { Ok(()) }
     }
 }
 
 impl Logs {
-    /// Carries out the writes atomically. With `sync`, they and all earlier ones are on disk when this returns.
+    /// Applies the writes atomically. With `sync`, they and all earlier writes are on disk when this returns.
     pub(crate) fn put(&self, writes: &[(QueueId, Option<Write>)], sync: bool) -> Result<(), StoreError> {
         self.put_locked(&mut self.writer.lock(), writes, sync)
     }
@@ -126,7 +126,7 @@ impl Logs {
         self.apply(writer, building, sync).inspect_err(|_| writer.has_failed = true)
     }
 
-    /// Where the entries of the next frame go; `None` if no segment can be opened now.
+    /// The location for the entries of the next frame; `None` if no segment can be opened now.
     fn next_frame(&self, writer: &mut Writer) -> Result<Option<Location>, StoreError> {
         if writer.active.as_ref().is_none_or(|active| active.is_done(&self.segments)) {
             let file = match self.segments.allocate() {
@@ -145,7 +145,7 @@ impl Logs {
 
     fn apply(&self, writer: &mut Writer, building: Building<'_>, sync: bool) -> Result<(), StoreError> {
         let Building { batch, changed, overwritten, frame, framed, staged, is_format_4, .. } = building;
-        // During the write, readers may only rely on entries that are there both before and after it.
+        // During the write, readers may rely only on entries that exist both before and after it.
         self.extents.write().extend(changed.iter().map(|(queue, change)| (*queue, change.common)));
         if let (Some(active), Some(_)) = (&mut writer.active, frame) {
             if std::mem::take(&mut writer.is_unsynced) {
@@ -154,7 +154,7 @@ impl Logs {
             active.commit(&self.db, (&framed, batch), writer.unframed, self.segments.has_readers(), is_format_4)?;
             self.has_unsynced_frames.store(true, Relaxed);
         } else {
-            // Read before the write: if others write at the same time, the batch only gets higher numbers.
+            // Read this before the write. Concurrent writers can only give the batch higher numbers.
             let sequence = self.db.latest_sequence_number() + batch.len() as u64;
             if sync {
                 self.db.write_opt(batch, &synced())?;
@@ -194,9 +194,9 @@ impl Logs {
 
 /// A batch's effect on one queue's extent.
 struct Change {
-    /// The extent after the writes so far; `None` if the queue is gone.
+    /// The extent after the writes so far; `None` if the queue was deleted.
     last: Option<Extent>,
-    /// The entries that are there before, during and after the batch.
+    /// The entries that exist before, during and after the batch.
     common: Extent,
 }
 

@@ -1,5 +1,4 @@
-//! What the data directory guards against: two processes, another node's or
-//! cluster's data, a log put back to an older state.
+//! The safeguards of a data directory against concurrent processes, another node's or cluster's data, and rollbacks.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::fs;
@@ -16,7 +15,7 @@ fn start(folder: &Path) -> Arc<Database> {
     open(folder, &Options::new("a")).unwrap()
 }
 
-/// §3: overwritten entries give their space back, even in a log that nobody writes to any more.
+/// §3: the space of overwritten entries is reclaimed, even in a log that receives no more writes.
 #[test]
 fn the_space_of_overwritten_entries_comes_back() {
     let folder = tempfile::tempdir().unwrap();
@@ -47,7 +46,7 @@ fn the_space_of_overwritten_entries_comes_back() {
         assert!(Instant::now() < deadline, "{} bytes of tables are left", tables());
         std::thread::sleep(Duration::from_millis(20));
     }
-    // The store may be closed while that continues, and opened again immediately.
+    // The store may be closed during a compaction, and reopened immediately.
     let again = Write::Rewrite { entries: Vec::new(), over: Some((Index(1), Index(200))) };
     store.commit(&[(QueueId(1), Some(again))]).unwrap();
     drop(store);
@@ -72,8 +71,8 @@ fn identity_is_drawn_once_and_boots_are_counted() {
     assert_ne!(start(elsewhere.path()).incarnation(), incarnation);
 }
 
-/// §5.7 †: only a process that was killed may have lost what it had received. This is still known
-/// after later processes were stopped cleanly.
+/// §5.7 †: only a killed process may have lost received entries. That is still known after later processes have shut
+/// down cleanly.
 #[test]
 fn a_copy_is_whole_if_the_process_that_vouched_for_it_was_stopped() {
     let found = |database: &Database| {
@@ -88,7 +87,7 @@ fn a_copy_is_whole_if_the_process_that_vouched_for_it_was_stopped() {
     vouch(&start(folder.path()));
     let second = start(folder.path());
     assert_eq!(found(&second), (Some(Boot(1)), false));
-    // A process that vouches for nothing changes nothing.
+    // A process that writes no marker changes nothing.
     second.next_boot().unwrap();
     drop(second);
     let third = start(folder.path());
@@ -135,7 +134,7 @@ fn a_folder_serves_one_process_node_and_cluster() {
     assert_eq!(start(folder.path()).cluster().unwrap(), Some(ClusterId(5)));
 }
 
-/// An open store replaces files in the background, so a copy that misses one begins again.
+/// Copies a directory. An open store replaces files in the background, so the copy is retried if a file disappears.
 fn copy(from: &Path, to: &Path) {
     fn attempt(from: &Path, to: &Path) -> std::io::Result<()> {
         fs::create_dir_all(to)?;
@@ -165,7 +164,7 @@ fn a_database_that_ends_before_what_was_vouched_for_is_another_disk() {
     append(3);
     drop(database);
 
-    // A clean stop vouches for everything, so the older database beside the newer file is noticed.
+    // A clean shutdown records the last sequence number, so an older database next to the newer file is detected.
     fs::copy(folder.path().join("vouched"), older.path().join("vouched")).unwrap();
     let database = start(older.path());
     let error = database.check_age(0).unwrap_err();
@@ -184,8 +183,8 @@ fn a_database_that_ends_before_what_was_vouched_for_is_another_disk() {
     start(folder.path()).check_age(0).unwrap();
 }
 
-/// §5.5: what other nodes were told is on disk, even after a power loss. A directory that was
-/// restored as a whole lacks it.
+/// §5.5: the sequence number that other nodes receive is durable, even after a power loss. A directory that was
+/// restored from a copy lacks it.
 #[test]
 fn what_others_are_told_is_never_more_than_what_a_crash_leaves() {
     let folder = tempfile::tempdir().unwrap();
@@ -223,7 +222,7 @@ fn a_torn_last_write_is_no_rollback() {
     };
     commit(1);
     commit(2);
-    // A power loss in the middle of a third commit, of which nothing was promised.
+    // A power loss in the middle of a third commit, which was never acknowledged.
     copy(folder.path(), copied.path());
     let before = wal_end(copied.path());
     commit(3);
@@ -246,7 +245,7 @@ fn wal_end(folder: &Path) -> (std::path::PathBuf, u64) {
     (newest, length)
 }
 
-/// A backup has one moment of all nodes if no write ends on any of them while all keep theirs.
+/// A backup is consistent across nodes if no write completes on any of them while all take their snapshots.
 #[test]
 fn a_moment_stays_as_it_was_and_holds_up_writes_for_a_while() {
     let folder = tempfile::tempdir().unwrap();

@@ -15,7 +15,7 @@ use warren_store::{Done, GroupCommit, LogStore, MemoryStore, STAGED_BYTES, Store
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A store that waits for a permit before each sync, and notes the sizes of commits.
+/// A store that waits for a permit before each sync, and records the sizes of commits.
 struct Gated {
     inner: MemoryStore,
     permits: Mutex<Receiver<()>>,
@@ -118,8 +118,8 @@ fn what_piles_up_is_one_commit_and_each_shard_hears_of_its_last_ticket() {
     assert!(stats.longest >= stats.last && stats.running.is_none());
 }
 
-/// §5.7: a submission that waits only for the store does not wait for the disk, and delays nobody
-/// else. It still reaches the disk.
+/// §5.7: a submission that waits only for the store neither waits for the disk nor delays other submissions. It still
+/// reaches the disk.
 #[test]
 fn what_counts_with_the_store_is_answered_before_the_sync() {
     let (store, permits) = Gated::new();
@@ -138,7 +138,7 @@ fn what_counts_with_the_store_is_answered_before_the_sync() {
     // One turn may wait for both.
     commit.submit(Submission { to_store: true, ..submission(2, 1) });
     assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (2, Done::Written(1)));
-    // Nor does it wait for a sync that others wait for.
+    // It does not wait for a sync that other submissions wait for, either.
     commit.submit(submission(2, 2));
     commit.submit(received(1, 4));
     assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(4)));
@@ -150,7 +150,7 @@ fn what_counts_with_the_store_is_answered_before_the_sync() {
 
     commit.submit(received(1, 5));
     assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(5)));
-    // Nobody else writes, so it is synced after a while, and only once.
+    // Without further writes, the data is synced once, after a delay.
     let began = std::time::Instant::now();
     permits.send(()).unwrap();
     while store.syncs.load(Relaxed) < 3 {

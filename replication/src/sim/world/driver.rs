@@ -1,5 +1,4 @@
-//! The simulated driver: steps a replica and carries out its actions on the disk, the network and
-//! the catalog.
+//! The simulated driver, which steps a replica and performs its actions on the disk, the network and the catalog.
 
 use std::sync::Arc;
 
@@ -41,7 +40,7 @@ impl World {
         self.carry_out(node, out)
     }
 
-    /// Carries out the actions as a driver does. A crash may come before any action.
+    /// Performs the actions as a driver does. The node may crash before any action.
     pub(super) fn carry_out(&mut self, node: usize, actions: Vec<Action>) -> Verdict {
         let process = self.nodes[node].process;
         let epoch = self.nodes[node].replica.as_ref().map_or(Epoch(0), Replica::known_epoch);
@@ -101,8 +100,7 @@ impl World {
                     }
                 }
                 Action::ProposeIsr { from, isr, trailing } => {
-                    // The answer comes through the applied catalog. The request may be lost or
-                    // doubled.
+                    // The reply comes through the applied catalog. The request may be lost or duplicated.
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
                         let (from, isr, trailing) = (from.clone(), isr.clone(), trailing.clone());
                         self.later(1, 30, What::ProposeIsr { by: process, from, isr, trailing });
@@ -121,7 +119,7 @@ impl World {
                     self.log(|| format!("{node} leads epoch {epoch}"));
                     self.hear_again(node);
                     if let Some(replica) = &self.nodes[node].replica {
-                        // The elected replica may have ended before it could lead.
+                        // The elected replica may have crashed before it could lead.
                         let later = self.unclean.split_off(&epoch.next());
                         if let Some((elected, allowed)) = std::mem::replace(&mut self.unclean, later).pop_last() {
                             self.tally.unclean += 1;
@@ -227,7 +225,7 @@ impl World {
         }
         let received = self.nodes[node].replica.as_ref().is_some_and(Replica::counts_received);
         if received && (self.nodes[node].stalled || self.rng.permille(800)) {
-            // The store has taken the writes, and syncs them some time later.
+            // The store has accepted the writes, and syncs them later.
             self.later(1, 12, What::Sync(process));
             let taken = self.nodes[node].disk.taken();
             return self.step(node, Event::Persisted(taken));

@@ -47,7 +47,7 @@ impl World {
         Ok(())
     }
 
-    /// Stops a node as planned. Everything is on disk, and that is noted (§5.7).
+    /// Shuts a node down cleanly: all writes are synced, and the disk records that (§5.7).
     fn stop(&mut self, node: usize) {
         if self.nodes[node].replica.take().is_some() {
             let boot = self.nodes[node].process.boot;
@@ -65,7 +65,7 @@ impl World {
         self.nodes[node].disk.crash(&mut self.rng);
         self.nodes[node].syncing = false;
         self.nodes[node].stalled = false;
-        // A disk may be lost only while another member that counts is intact (promise 1).
+        // A disk may be lost only while another in-sync, eligible or trailing member is intact (guarantee 1).
         let now = self.catalog.now();
         let whole = now.isr.iter().chain(&now.eligible).chain(&now.trailing).any(|member| {
             let other = &self.nodes[member.node.0 as usize];
@@ -105,7 +105,7 @@ impl World {
 
     /// Removes synced entries from a node's disk without a trace, as a damaged write-ahead log or a bug does.
     fn shorten(&mut self, node: usize, last: Index) {
-        // A leader can still commit lost entries, on the strength of earlier reports.
+        // A leader can still commit lost entries, based on earlier reports.
         let is_decided = self.oracle.head() >= self.shortened_from;
         let is_refilled = |other: &usize| is_decided && self.oracle.is_on(&self.nodes[*other].disk);
         if self.shortened.filter(|other| !is_refilled(other)).is_some() || self.rng.permille(400) {
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// Starts a new process, which is registered before it answers anybody (§1).
+    /// Starts a new process, which is registered before it replies to any request (§1).
     fn restart(&mut self, node: usize) -> Verdict {
         self.nodes[node].process.boot = self.nodes[node].process.boot.next();
         let process = self.nodes[node].process;
@@ -135,8 +135,8 @@ impl World {
             format!("{node} is back with {last:?}, applied {commit:?}, {damage:?}")
         });
         self.nodes[node].replica = Some(replica);
-        // The node has the states of the catalog that it had applied, and maybe later ones. With a
-        // new disk it has joined anew.
+        // The node has the catalog states that it had applied, and possibly later ones. With a new disk, it has joined
+        // the cluster again.
         let newest = self.catalog.history.len() as u64 - 1;
         let known = (self.nodes[node].applied as u64).saturating_sub(1).min(newest);
         self.nodes[node].applied = self.rng.between(known, newest) as usize;
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Flips a bit in one of the entries on their way.
+    /// Flips a bit in one of the entries in transit.
     pub(super) fn damage(&mut self, message: MirrorMessage) -> MirrorMessage {
         match message {
             MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, mut entries } => {
@@ -175,7 +175,7 @@ impl World {
     pub(super) fn heal(&mut self) -> Verdict {
         self.faults = false;
         self.blocked.clear();
-        // This allows copies on all disks that exist by then.
+        // This allows rebuilds on all disks that exist by then.
         self.later(400, 600, What::Synchronize);
         for node in 0..self.nodes.len() {
             self.nodes[node].cut_from_catalog = false;
@@ -189,8 +189,7 @@ impl World {
         Ok(())
     }
 
-    /// Promise 10: all replicas are in sync and have the same state, and every publish is
-    /// confirmed.
+    /// Guarantee 10: all replicas are in sync and have the same state, and every publish is confirmed.
     pub(super) fn has_converged(&self) -> bool {
         let now = self.catalog.now();
         let trailing = |member: &Member| now.max_lag.is_some() && now.trailing.contains(member);

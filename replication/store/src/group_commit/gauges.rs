@@ -1,18 +1,17 @@
-//! Measurements of the commit thread.
+//! Metrics of the commit thread.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Commits are counted by how long they took. These are the upper bounds of the classes, in
-/// microseconds; one more class is for longer commits.
+/// The upper bounds of the buckets of the commit latency histogram, in microseconds. One more bucket counts slower
+/// commits.
 pub const COMMIT_BOUNDS: [u64; 14] =
     [100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000];
 
-/// How much a new measurement moves the average: 1/8.
+/// The weight of a new sample in the moving average, as a shift: 1/8.
 const EWMA_SHIFT: u32 = 3;
 
-/// Measurements of the commit thread. Times are in microseconds. Every write with a sync counts
-/// as a commit.
+/// Metrics of the commit thread. Times are in microseconds. Every write with a sync counts as a commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommitStats {
     /// Number of commits.
@@ -21,19 +20,17 @@ pub struct CommitStats {
     pub submissions: u64,
     /// Bytes of entries written.
     pub bytes: u64,
-    /// How long the last commit took.
+    /// The duration of the last commit.
     pub last: u64,
-    /// The average of about the last eight commits.
+    /// The moving average of about the last eight commits.
     pub average: u64,
-    /// How long the longest commit took.
+    /// The duration of the slowest commit.
     pub longest: u64,
-    /// How long all commits took together.
+    /// The total duration of all commits.
     pub total: u64,
-    /// Commits by how long they took: one count for each of [`COMMIT_BOUNDS`], and a last one for longer
-    /// commits.
+    /// The latency histogram: one count for each of [`COMMIT_BOUNDS`], and a last one for slower commits.
     pub by_time: [u64; COMMIT_BOUNDS.len() + 1],
-    /// How long the present commit has been running; `None` if there is none. Keeps growing while the disk
-    /// stalls.
+    /// The age of the commit in progress, if any. It keeps growing while the disk stalls.
     pub running: Option<u64>,
 }
 
@@ -46,7 +43,7 @@ pub(super) struct Gauges {
     longest: AtomicU64,
     total: AtomicU64,
     by_time: [AtomicU64; COMMIT_BOUNDS.len() + 1],
-    /// When the present commit began, in microseconds since `origin`, plus one; 0 if there is none.
+    /// When the commit in progress started, in microseconds since `origin`, plus one; 0 if there is none.
     began: AtomicU64,
     origin: Instant,
 }
@@ -74,7 +71,7 @@ impl Gauges {
         now
     }
 
-    /// Counts what was written.
+    /// Counts written submissions and bytes.
     pub(super) fn count(&self, submissions: u64, bytes: usize) {
         self.submissions.fetch_add(submissions, Relaxed);
         self.bytes.fetch_add(bytes as u64, Relaxed);

@@ -1,4 +1,4 @@
-//! Holds back the writes of a queue while a very large entry of it is staged, so that other queues do not wait.
+//! Defers the writes of a queue while one of its very large entries is staged, so that other queues do not wait.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,8 @@ use crate::{STAGED_BYTES, entries_of};
 
 type QueueWrite = (QueueId, Option<Write>);
 
-/// Each queue's writes in order, and whether they wait for staging. The first one always does.
+/// The deferred writes of each queue in order, each with a flag for whether it waits for staging. The first write of a
+/// queue always does.
 #[derive(Default)]
 pub(super) struct Held(BTreeMap<QueueId, VecDeque<(QueueWrite, bool)>>);
 
@@ -19,7 +20,8 @@ impl Held {
         self.0.keys().copied().collect()
     }
 
-    /// Takes the writes that must wait out of `writes`, and calls `stage` for each one with very large entries.
+    /// Moves the writes that must be deferred out of `writes`, and calls `stage` for each write with very large
+    /// entries.
     pub(super) fn take_from(&mut self, writes: &mut Vec<QueueWrite>, mut stage: impl FnMut(QueueId, Vec<Bytes>)) {
         let is_large = |entry: &&Bytes| entry.len() >= STAGED_BYTES;
         if self.0.is_empty() && !entries_of(writes).any(|entry| is_large(&entry)) {
@@ -39,7 +41,8 @@ impl Held {
         }
     }
 
-    /// A queue's first waiting write is staged. Returns it, and those up to the next that waits.
+    /// Returns a queue's first write, whose staging has finished, and the following writes up to the next one that
+    /// waits for staging.
     pub(super) fn release(&mut self, queue: QueueId) -> Vec<QueueWrite> {
         let mut held = self.0.remove(&queue).unwrap_or_default();
         let count = held.iter().skip(1).take_while(|(_, waits)| !waits).count() + 1;

@@ -1,11 +1,10 @@
-//! The thread that writes to the disk, one per node. It takes all writes that the shards have
-//! submitted while it was syncing, commits them together, and tells each shard how far its
-//! submissions have got. So the number of fsyncs depends on the disk's speed, not on the number of
-//! queues or messages.
+//! Group commit: one thread per node writes to the disk. It commits together all writes that the shards have submitted
+//! during the previous sync, and reports each shard's progress. The number of fsyncs therefore depends on the speed of
+//! the disk, not on the number of queues or messages.
 //!
-//! Writes that count as soon as the store has them (§5.7) neither wait for a sync nor cause one.
-//! They reach the disk with the next sync, or after [`LATEST_SYNC`]. While there are such writes, a
-//! second thread does the syncs, so that this one can continue writing.
+//! Writes that count as soon as the store has accepted them (§5.7) neither wait for a sync nor trigger one. They reach
+//! the disk with the next sync, or after [`MAX_SYNC_DELAY`]. While there are such writes, a second thread performs the
+//! syncs, so that the commit thread can keep writing.
 //!
 //! A third thread stages very large entries. Only their own queues wait for it.
 
@@ -33,18 +32,18 @@ use worker::Worker;
 /// batch stays small compared to the memtables.
 const COMMIT_BYTES: usize = 16 << 20;
 
-/// How long written data may stay unsynced. Also, how long the second thread stays in use after the
-/// last submission that waited for the store.
+/// The maximum time for which written data stays unsynced. Also the time for which the sync thread stays in use after
+/// the last submission that waited for the store.
 const LATEST_SYNC: Duration = Duration::from_secs(1);
 
 /// The writes of one turn of one shard.
 #[derive(Debug)]
 pub struct Submission {
-    /// The shard's number, which the completion repeats.
+    /// The shard's number, which is returned with the completion.
     pub shard: usize,
     /// The turn's ticket. The tickets of a shard ascend.
     pub ticket: u64,
-    /// What to write, in order.
+    /// The writes, in order.
     pub writes: Vec<(QueueId, Option<Write>)>,
     /// Whether the shard waits until the store has the writes.
     pub to_store: bool,
@@ -52,28 +51,27 @@ pub struct Submission {
     pub to_disk: bool,
 }
 
-/// Messages to the thread that writes.
+/// A message to the commit thread.
 enum Work {
     Write(Submission),
-    /// The other thread has synced everything that was written before it was asked to.
+    /// The sync thread has synced all writes that preceded its request.
     Synced(Result<(), StoreError>),
-    /// The entries of this queue's first held write are staged.
+    /// The entries of this queue's first deferred write are staged.
     Staged(QueueId, Result<(), StoreError>),
-    /// There will be no more work.
+    /// The last handle was dropped.
     End,
 }
 
-/// How far a shard's submissions have got: this holds for all up to the ticket.
+/// The progress of a shard's submissions, up to and including a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// The store has them. Sent to shards that wait for this.
+    /// The store has accepted the writes. Sent only to shards that wait for this.
     Written(u64),
-    /// They are on disk. Sent to shards that wait for this.
+    /// The writes are on disk. Sent only to shards that wait for this.
     Synced(u64),
 }
 
-/// A handle on the commit thread. When the last one is dropped, the thread commits what was
-/// submitted and ends.
+/// A handle to the commit thread. When the last handle is dropped, the thread commits all submitted writes and exits.
 #[derive(Clone)]
 pub struct GroupCommit {
     inner: Arc<Inner>,
@@ -86,11 +84,11 @@ struct Inner {
 }
 
 impl GroupCommit {
-    /// Starts the thread. After each commit it calls `done(shard, progress, except)` for every shard that
-    /// took part in it and waits. The progress does not hold for the queues in `except`; a later call reports theirs.
+    /// Starts the thread. After each commit it calls `done(shard, progress, except)` for every shard that waits for
+    /// that commit. The progress does not apply to the queues in `except`; a later call reports theirs.
     ///
-    /// After a failed commit it calls `failed` once and ends. `failed` must end
-    /// the process: what is on disk is unknown (§1, durable index).
+    /// After a failed commit, the thread calls `failed` once and exits. `failed` must terminate the process, because
+    /// the contents of the disk are unknown (§1, durable index).
     ///
     /// # Errors
     /// If the thread cannot be started.
@@ -126,14 +124,14 @@ impl GroupCommit {
         Ok(Self { inner: Arc::new(Inner { work, gauges, thread: Some(thread) }) })
     }
 
-    /// Submits the writes of a turn. Never blocks. The bytes that can wait here are bounded by the budgets
-    /// of the connections and peers that they came from.
+    /// Submits the writes of a turn without blocking. The queued bytes are bounded by the budgets of the connections
+    /// and peers that they came from.
     pub fn submit(&self, submission: Submission) {
-        // The thread has ended only if a commit failed, and that ends the process.
+        // Sending fails only after a failed commit, which terminates the process.
         let _ = self.inner.work.send(Work::Write(submission));
     }
 
-    /// The measurements so far.
+    /// A snapshot of the metrics.
     #[must_use]
     pub fn stats(&self) -> CommitStats {
         self.inner.gauges.read()
@@ -142,11 +140,10 @@ impl GroupCommit {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // The thread may have ended after a failed commit.
+        // The thread may have exited after a failed commit.
         let _ = self.work.send(Work::End);
         if let Some(thread) = self.thread.take() {
-            // The last handle may be dropped in a completion, so on the commit thread, which cannot join
-            // itself.
+            // The last handle may be dropped in a completion callback, on the commit thread, which cannot join itself.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }
@@ -165,7 +162,7 @@ struct Queued {
     to_disk: Waiting,
 }
 
-/// The thread that writes.
+/// The state of the commit thread.
 struct Writer<F> {
     store: Arc<dyn LogStore>,
     syncer: Worker<()>,
@@ -174,12 +171,13 @@ struct Writer<F> {
     done: F,
     queued: Queued,
     held: Held,
-    /// The shards that must hear again when held writes are released.
+    /// The shards that need another notification when deferred writes are released.
     owed_store: Waiting,
     owed_disk: Waiting,
-    /// Since when there is written data for which no sync has begun.
+    /// The time of the oldest write for which no sync has started.
     unsynced: Option<Instant>,
-    /// The sync that the other thread is doing: when it began, who waits for it, and the queues that it leaves out.
+    /// The sync in progress on the sync thread: its start time, the shards that wait for it, and the queues that it
+    /// does not cover.
     on_order: Option<(Instant, Waiting, Vec<QueueId>)>,
 }
 
@@ -214,8 +212,8 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
                 self.commit()?;
                 continue;
             }
-            // While the other thread syncs, writes that wait only for the disk are collected, and then
-            // written all at once.
+            // During a background sync, writes that wait only for the disk accumulate, and are then written as one
+            // batch.
             let waits = self.on_order.is_some() && to_store.0.is_empty() && *bytes < COMMIT_BYTES;
             if !batch.is_empty() && !waits {
                 self.write()?;
@@ -245,7 +243,7 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
         self.queued.extend(writes);
     }
 
-    /// Continues with the writes of a queue whose entry is staged.
+    /// Queues the deferred writes of a queue whose entry has been staged.
     fn release(&mut self, queue: QueueId) {
         self.queued.extend(self.held.release(queue));
         let is_holding = !self.held.queues().is_empty();
@@ -271,7 +269,7 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
     fn put_on_disk(&mut self) -> Result<(), StoreError> {
         self.unsynced = None;
         match self.queued.batch.as_slice() {
-            // It was all written while the disk was busy.
+            // All writes were made during the previous sync.
             [] => self.store.sync(),
             batch => self.store.commit(batch),
         }
@@ -286,7 +284,7 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
         Ok(())
     }
 
-    /// Asks the other thread to sync everything that is written.
+    /// Asks the sync thread to sync all writes so far.
     fn order(&mut self) {
         self.unsynced = None;
         self.on_order = Some((self.gauges.begin(), std::mem::take(&mut self.queued.to_disk), self.held.queues()));
@@ -302,7 +300,7 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
         Ok(())
     }
 
-    /// Nobody waits for an answer any more, but everything still has to reach the disk.
+    /// Commits the remaining writes at shutdown, without reporting completions.
     fn end(&mut self) -> Result<(), StoreError> {
         self.queued.batch.extend(self.held.release_all());
         let all = self.queued.batch.is_empty() && self.unsynced.is_none() && self.on_order.is_none();
@@ -322,7 +320,7 @@ impl Queued {
     }
 }
 
-/// Shards that wait, each with its latest ticket.
+/// Waiting shards, each with its latest ticket.
 #[derive(Default)]
 struct Waiting(Vec<(usize, u64)>);
 

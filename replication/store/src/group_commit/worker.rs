@@ -1,11 +1,11 @@
-//! A thread that does slow work for the commit thread.
+//! A background thread that does slow work for the commit thread.
 
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
 use super::Work;
 
-/// Runs jobs in order, and ends when it is dropped.
+/// Runs jobs in order. Dropping it stops the thread.
 pub(super) struct Worker<J> {
     running: Option<(Sender<J>, JoinHandle<()>)>,
 }
@@ -19,7 +19,7 @@ impl<J: Send + 'static> Worker<J> {
     ) -> std::io::Result<Self> {
         let (jobs, received) = channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            // Sending fails only after the commit thread has ended.
+            // Sending fails only after the commit thread has exited.
             let _ = received.iter().try_for_each(|job| done.send(run(job)).map_err(drop));
         })?;
         Ok(Self { running: Some((jobs, thread)) })
@@ -27,7 +27,7 @@ impl<J: Send + 'static> Worker<J> {
 
     pub(super) fn order(&self, job: J) {
         if let Some((jobs, _)) = &self.running {
-            // The thread listens for as long as the commit thread runs.
+            // The thread receives jobs for as long as the commit thread runs.
             let _ = jobs.send(job);
         }
     }

@@ -1,5 +1,5 @@
-//! Drops stored data from the page cache, so that a check of it reads the disk. Eviction is only a hint to the
-//! kernel, and a file that cannot be opened fails the read that follows, so errors are ignored.
+//! Evicts stored data from the page cache, so that verifying it reads the disk. Errors are ignored: eviction is only a
+//! hint to the kernel, and a file that cannot be opened fails the subsequent read.
 
 use std::fs::{self, File};
 use std::num::NonZeroU64;

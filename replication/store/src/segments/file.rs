@@ -19,9 +19,9 @@ use crate::error::{StoreError, is_shortage};
 /// damage an earlier one.
 pub(super) const PAGE: usize = 4 << 10;
 static ZEROS: [u8; PAGE] = [0; PAGE];
-/// The most bytes per direct write.
+/// The maximum size of a direct write, in bytes.
 const BUFFER: usize = 1 << 20;
-/// The fewest bytes that are prefetched after a sequential read.
+/// The minimum number of bytes that are prefetched after a sequential read.
 const READ_AHEAD: u64 = 2 << 20;
 const EXTENSION: &str = "seg";
 
@@ -105,8 +105,8 @@ impl SegmentFile {
         self.file.set_len(self.end)
     }
 
-    /// Writes the parts and zeros up to a whole page, and returns once they are on disk. With `cache`, they
-    /// stay in the page cache.
+    /// Writes the parts, padded with zeros to a whole page, and returns once they are on disk. With `cache`, they stay
+    /// in the page cache.
     pub(super) fn append<'a>(
         &mut self,
         parts: impl IntoIterator<Item = &'a [u8]>,
@@ -186,7 +186,7 @@ pub(crate) struct SegmentReader<'a> {
     pin: Pin,
     /// The last segment, and the end of the last read in it.
     open: Option<(SegmentId, File, u64)>,
-    /// Whether damage was logged. A reader does that once.
+    /// Whether damage was logged. Each reader logs it only once.
     has_logged: bool,
 }
 
@@ -200,11 +200,11 @@ impl<'a> SegmentReader<'a> {
         Self::new(self.directory, Pin::clone(&self.pin))
     }
 
-    /// An entry. It is empty if it cannot be read or does not match its fingerprint, so that it fails its checksum and
-    /// is fetched from another replica (§5.4).
+    /// Reads an entry. An entry that is unreadable or does not match its fingerprint is returned empty, so that it
+    /// fails its checksum and is fetched from another replica (§5.4).
     ///
     /// # Errors
-    /// A shortage.
+    /// A resource shortage.
     pub(crate) fn read(&mut self, queue: QueueId, index: Index, location: Location) -> Result<Bytes, StoreError> {
         let error = match self.try_read(location) {
             Ok(entry) if location.fingerprint.is_none_or(|known| known == fingerprint(queue, index, &entry)) => {
@@ -245,11 +245,11 @@ impl<'a> SegmentReader<'a> {
         self.open.is_some()
     }
 
-    /// Starts loading what follows the last entry. The kernel cannot tell that a log is read in order, because
-    /// every reader opens the file again. `read` is the number of bytes that this reader has returned.
+    /// Prefetches the data after the last entry. The kernel cannot detect that a log is read sequentially, because
+    /// every reader reopens the file. `read` is the number of bytes that this reader has returned.
     pub(crate) fn prefetch(&self, read: usize) {
         if let Some((_, file, end)) = &self.open {
-            // Only a hint.
+            // This is only a hint, so errors are ignored.
             let _ = rustix::fs::fadvise(file, *end, NonZeroU64::new(READ_AHEAD.max(4 * read as u64)), Advice::WillNeed);
         }
     }

@@ -1,6 +1,6 @@
-//! A commit in a segment. Its frame holds the large entries and a copy of the commit's RocksDB batch, so syncing
-//! the frame makes the whole commit durable. The batch goes to RocksDB afterwards, without a sync, and is
-//! replayed from the frame if a power loss takes it.
+//! The format of a commit in a segment. A *frame* holds the large entries and a copy of the commit's RocksDB batch, so
+//! syncing the frame makes the whole commit durable. The batch is then written to RocksDB without a sync, and is
+//! replayed from the frame if a power loss drops it.
 //!
 //! ```text
 //!  0 crc32c of the rest, without the padding    u32
@@ -11,9 +11,9 @@
 //! 36 entries, batch, zeros up to a whole page
 //! ```
 //!
-//! Each use of a file has a random salt, so that nothing left from its previous use, including a message body,
-//! can pass for a frame. In storage format 4, the salt is combined with the frame's offset, so that a frame that the disk
-//! has put in the wrong place is not replayed either.
+//! Each use of a file has a random salt, so that no leftover of its previous use, including a message body, can be
+//! mistaken for a frame. In storage format 4, the salt is combined with the frame's offset, so that a frame that the
+//! disk has written to the wrong place is not replayed either.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -97,8 +97,8 @@ impl Active {
         Location { segment: self.file.id, offset: self.file.end + HEADER as u64, length: 0, fingerprint: None }
     }
 
-    /// Whether the next frame should start another segment: this one is full, or is new while small frames
-    /// could use a spare one.
+    /// Whether the next frame should start another segment, because this one is full, or is a new file while small
+    /// frames could use a spare one.
     pub(crate) fn is_done(&self, segments: &Segments) -> bool {
         self.file.end >= segments.size || (segments.prefers_spare.swap(false, Relaxed) && self.file.is_new)
     }
@@ -146,7 +146,7 @@ pub(crate) fn replay(directory: &Path, db: &DB) -> Result<(), StoreError> {
             while let Some(frame) = read(&file, tail.offset, |salt| salt == tail.bound_salt() || salt == tail.salt)
                 .map_err(StoreError::file(&path))?
             {
-                // RocksDB's log is damaged, and the frame would leave a hole (§5.5).
+                // RocksDB's log is damaged, so replaying the frame would leave a gap (§5.5).
                 if frame.required > found {
                     break;
                 }
@@ -177,7 +177,7 @@ pub(super) struct Frame {
     pub(super) end: u64,
 }
 
-/// The frame at this offset; `None` if there is none, only a part of one, or one with another salt.
+/// Reads the frame at this offset. Returns `None` if it is missing or incomplete, or has another salt.
 pub(super) fn read(file: &File, offset: u64, is_salt: impl FnOnce(u64) -> bool) -> io::Result<Option<Frame>> {
     let Some(room) = file.metadata()?.len().checked_sub(offset + HEADER as u64) else { return Ok(None) };
     let mut header = [0; HEADER];

@@ -1,4 +1,4 @@
-//! The position of an entry in a segment, and the proof that the bytes found there are that entry.
+//! The position of an entry in a segment, and the fingerprint that verifies the bytes found there.
 
 use warren_replication::types::{Index, QueueId};
 
@@ -7,7 +7,7 @@ use super::SegmentId;
 /// A fingerprint covers this many bytes of an entry. They include its epoch, its index and its own checksum, which the
 /// reader verifies for the rest.
 pub(super) const HEAD: usize = 64;
-/// The bytes of an encoded location without a fingerprint.
+/// The size of an encoded location without a fingerprint, in bytes.
 pub(super) const BARE: usize = 16;
 
 /// The position of an entry in a segment.
@@ -38,8 +38,8 @@ impl Location {
     }
 }
 
-/// The CRC-32C of an entry's queue, index and first bytes. It is stored apart from the entry, so it also exposes an
-/// intact entry that is misplaced or stale.
+/// The CRC-32C of an entry's queue, index and first bytes. It is stored separately from the entry, so it also detects
+/// an intact entry that is misplaced or stale.
 pub(crate) fn fingerprint(queue: QueueId, index: Index, entry: &[u8]) -> u32 {
     let (mut bytes, head) = ([0; 16 + HEAD], &entry[..entry.len().min(HEAD)]);
     bytes[..16].copy_from_slice(&crate::keys::entry_key(queue, index.0));

@@ -37,26 +37,26 @@ pub(crate) use location::{Location, fingerprint};
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use usage::Usage;
 
-/// Smaller entries are kept in RocksDB, in bytes.
+/// The minimum size of an entry in a segment, in bytes. Smaller entries are stored in RocksDB.
 pub(crate) const MIN_ENTRY: usize = 4 << 10;
 /// A commit uses a segment if its large entries have this many bytes. Frames are padded to whole pages.
 pub(crate) const MIN_COMMIT: usize = 16 << 10;
-/// Up to this many bytes, a frame takes markedly longer in a new file, because the file system syncs its journal too.
+/// A frame of up to this many bytes is markedly slower in a new file, because the file system syncs its journal too.
 pub(crate) const SMALL_FRAME: usize = 256 << 10;
 /// No spare segment is created on a disk with fewer free bytes.
 const MIN_FREE: u64 = 1 << 30;
-/// The most empty segments that are kept for reuse. Overwriting a file needs no sync of its metadata.
+/// The maximum number of empty segments that are kept for reuse. Overwriting a file needs no metadata sync.
 const MAX_SPARE: usize = 8;
 /// How long an unused segment is kept.
 const LINGER: Duration = Duration::from_secs(3);
-/// For how long after a read, or its announcement, new entries are written through the page cache.
+/// How long new entries are written through the page cache after a read, or a hint that reads are expected.
 const CACHE_AFTER_READ: Duration = Duration::from_secs(10);
 
 /// The number of a segment's file. It is reused along with the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentId(pub(crate) u32);
 
-/// Keeps the segments readable that were in use when it was taken.
+/// A guard that keeps readable all segments that were in use when it was taken.
 type Pin = Arc<()>;
 
 /// The segment files of a data directory.
@@ -69,9 +69,9 @@ pub(crate) struct Segments {
     files: Mutex<Files>,
     pub(crate) usage: Mutex<Usage>,
     last_read: Mutex<Option<Instant>>,
-    /// Whether logs have changed since the reclaimer last looked.
+    /// Whether logs have changed since the reclaimer's last pass.
     pub(crate) has_changed: AtomicBool,
-    /// The number of frames of up to [`SMALL_FRAME`] since the reclaimer last looked.
+    /// The number of frames of up to [`SMALL_FRAME`] bytes since the reclaimer's last pass.
     pub(crate) small_frames: AtomicU32,
     /// Set by the reclaimer when frames are small and a spare segment waits, and cleared by the writer.
     prefers_spare: AtomicBool,
@@ -83,7 +83,7 @@ struct Files {
     next: u32,
     /// Entries that have a segment of their own and await their commit.
     staged: Vec<(Bytes, Location)>,
-    /// With their sizes in bytes.
+    /// The sealed segments, with their sizes in bytes.
     sealed: BTreeMap<SegmentId, u64>,
     pin: Pin,
     /// Segments without live entries, oldest first, and the pin of the readers that may still use them.
@@ -120,7 +120,7 @@ impl Segments {
         !self.usage.lock().is_within(|segment| sealed.contains_key(&segment))
     }
 
-    /// Starts reading. Call it before the locations are looked up.
+    /// Creates a reader. Call this before looking up locations, so that their segments stay pinned.
     pub(crate) fn reader(&self) -> SegmentReader<'_> {
         SegmentReader::new(&self.directory, Arc::clone(&self.files.lock().pin))
     }
@@ -171,12 +171,12 @@ impl Segments {
         SegmentFile::create(&self.directory, segment, size).inspect_err(|_| self.discard(segment))
     }
 
-    /// Has the reclaimer delete a file that could not be used.
+    /// Passes an unusable file to the reclaimer for deletion.
     fn discard(&self, segment: SegmentId) {
         self.seal(segment, 0);
     }
 
-    /// Hands a segment to the reclaimer. Its entries must be in the logs' extents by now.
+    /// Passes a segment to the reclaimer. Its entries must already be in the logs' extents.
     pub(crate) fn seal(&self, segment: SegmentId, size: u64) {
         self.files.lock().sealed.insert(segment, size);
         self.has_changed.store(true, Relaxed);
@@ -192,7 +192,7 @@ impl Segments {
         Ok(())
     }
 
-    /// The location of this very buffer, if it was staged. The caller seals its segment.
+    /// The location of this exact buffer, if it was staged. The caller must seal its segment.
     pub(crate) fn take_staged(&self, entry: &Bytes) -> Option<Location> {
         let staged = &mut self.files.lock().staged;
         let nth = staged.iter().position(|(known, _)| std::ptr::eq(&known[..], &entry[..]))?;
@@ -207,8 +207,8 @@ impl Segments {
         files.retired.push_back((pin, sized));
     }
 
-    /// Keeps or deletes the retired segments that no reader can reach, and deletes spare ones that were not needed,
-    /// except for `reserve` of them.
+    /// Recycles or deletes the retired segments that no reader can reach. Also deletes unused spare segments, except
+    /// for `reserve` of them.
     fn release(&self, reserve: usize) {
         let (mut files, mut unwanted) = (self.files.lock(), Vec::new());
         while let Some((_, segments)) = files.retired.pop_front_if(|(pin, _)| Arc::strong_count(pin) == 1) {

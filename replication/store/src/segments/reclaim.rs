@@ -1,8 +1,8 @@
 //! The thread that frees segments. A segment is freed when the logs have released all of its entries. If a few
-//! long-lived entries keep a segment, they are moved to the active one.
+//! long-lived entries pin a segment, they are moved to the active segment.
 //!
-//! The thread also syncs RocksDB's log after commits in segments, because only that advances the sequence number by
-//! which a rollback is detected (§5.5), and it records the checksum of RocksDB's manifest.
+//! The thread also syncs RocksDB's log after commits in segments, because only that advances the sequence number with
+//! which rollbacks are detected (§5.5). Finally, it records the checksum of RocksDB's manifest.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,15 +25,16 @@ use crate::keys::Stored;
 use crate::logs::Logs;
 use crate::view::View;
 
-/// The shortest time between two passes.
+/// The minimum time between two passes.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Entries are moved only from a segment that has not shrunk for this long. Others are about to be released.
+/// Entries are moved only from a segment that has not shrunk for this long. A shrinking segment will probably be
+/// released soon.
 const STABLE: Duration = Duration::from_secs(2);
 /// The additional time before a segment with a damaged entry is read again.
 const RETRY_DAMAGED: Duration = Duration::from_secs(60);
-/// The most segments that one pass empties by moving entries.
+/// The maximum number of segments that one pass empties by moving entries.
 const MAX_MOVES: usize = 8;
-/// The bytes that are moved per commit. Other commits wait for it.
+/// The number of bytes moved per commit, which blocks other commits.
 const MOVE_BYTES: usize = 1 << 20;
 
 /// The handle of the thread.
@@ -124,7 +125,7 @@ impl State<'_> {
         Ok(())
     }
 
-    /// Gives up an active segment that is idle and empty.
+    /// Seals the active segment if it is idle and has no live entries.
     fn seal_if_unused(&self) {
         let Some(mut writer) = self.logs.writer.try_lock() else { return };
         if let Some(active) =
@@ -144,7 +145,8 @@ impl State<'_> {
         }
     }
 
-    /// The segments whose entries should be moved: at most half full, while a fifth of all space is unused.
+    /// The segments whose entries should be moved. They are at most half full, and are chosen only while at least a
+    /// fifth of all segment space is unused.
     fn sparse(&self) -> Vec<SegmentId> {
         let used = || self.live.iter().filter(|(_, live)| live.bytes > 0);
         let (live, size) = used().fold((0, 0), |(bytes, size), (_, live)| (bytes + live.bytes, size + live.size));
@@ -157,8 +159,8 @@ impl State<'_> {
         sparse.into_iter().take(MAX_MOVES).map(|(_, segment)| segment).collect()
     }
 
-    /// Moves a segment's live entries. Returns false if one of them is damaged: that entry stays where it is, and keeps
-    /// the segment until it is repaired or released.
+    /// Moves a segment's live entries. Returns false if one of them is damaged. A damaged entry stays in place, and
+    /// pins the segment until it is repaired or released.
     fn move_entries(&self, segment: SegmentId) -> Result<bool, StoreError> {
         let (entries, mut is_complete) = live_entries(self.logs, segment)?;
         let frames = Frames::read(&self.logs.segments.directory, segment, &entries)?;
@@ -180,7 +182,7 @@ impl State<'_> {
         self.rewrite(batch).map(|()| is_complete)
     }
 
-    /// Stores entries again, unless they were replaced or released since they were read.
+    /// Rewrites entries, unless they were replaced or released since they were read.
     fn rewrite(&self, entries: Vec<(QueueId, Index, Location, bytes::Bytes)>) -> Result<(), StoreError> {
         let (mut writer, mut writes) = (self.logs.writer.lock(), Vec::new());
         for (queue, index, location, entry) in entries {
@@ -218,7 +220,8 @@ fn live_runs(logs: &Logs, segment: SegmentId) -> Vec<(QueueId, Range<u64>, u64)>
     usage.live(segment, |queue| extents.get(&queue).copied().unwrap_or_default()).collect()
 }
 
-/// The live entries of a segment, and whether these are certainly all. An unreadable location may refer to it too.
+/// The live entries of a segment, and whether the list is known to be complete. An unreadable location may also refer
+/// to the segment.
 fn live_entries(logs: &Logs, segment: SegmentId) -> Result<(Vec<Placed>, bool), StoreError> {
     let runs = live_runs(logs, segment);
     let (view, mut entries, mut is_complete) = (View::new(&logs.db), Vec::new(), true);

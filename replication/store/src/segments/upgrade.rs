@@ -1,6 +1,6 @@
-//! Adds fingerprints to the locations of storage format 3. Only the frame that holds such an entry records its queue,
-//! in its copy of the commit's batch. So the entry is verified against its frame before it gets a fingerprint or is
-//! moved, either of which would make a misplaced entry look right.
+//! Adds fingerprints to the locations of storage format 3. The queue of such an entry is recorded only in its frame's
+//! copy of the commit's batch. An entry is therefore verified against its frame before it gets a fingerprint or is
+//! moved, because either step would make a misplaced entry look valid.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -87,7 +87,7 @@ impl Frames {
 pub(super) enum Upgrade {
     /// Storage format 4 is not allowed yet.
     Waiting,
-    /// These segments are left.
+    /// The remaining segments.
     Running(Vec<SegmentId>),
     Done,
 }
@@ -140,11 +140,11 @@ fn add_fingerprints(logs: &Logs, segment: SegmentId, entries: &[Placed]) -> Resu
         if !is_right {
             tracing::error!(%queue, entry = %index, "a segment holds other data in the place of an entry");
         }
-        // A fingerprint that does not match has every read report the damage.
+        // A deliberately wrong fingerprint makes every read report the damage.
         let found = fingerprint(queue, index, &head);
         upgraded.push((entry, if is_right { found } else { !found }));
     }
-    // Commits wait for each chunk.
+    // Each chunk blocks commits, so chunks are small.
     for chunk in upgraded.chunks(256) {
         let (writer, mut batch) = (logs.writer.lock(), WriteBatch::default());
         writer.check()?;

@@ -1,6 +1,6 @@
-//! Which parts of which logs each segment holds, as *runs* of indexes. Every stored [`Location`] lies within a run
-//! of its segment, so a segment is empty once none of its runs overlaps its log. The reverse does not hold: a run
-//! may cover entries that were truncated, rewritten or kept in RocksDB. Its size is only an estimate.
+//! Tracks which parts of which logs each segment holds, as *runs* of indexes. Every stored [`Location`] lies within a
+//! run of its segment, so a segment is empty once none of its runs overlaps its log. The converse is not true: a run
+//! may cover entries that were truncated, rewritten or stored in RocksDB. The size of a run is only an estimate.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -16,7 +16,7 @@ use crate::extent::Extent;
 
 /// The first byte of a run's key in `meta`.
 const PREFIX: u8 = b's';
-/// A run continues over this many entries that are stored elsewhere.
+/// A run may span this many consecutive entries that are stored elsewhere.
 const MAX_GAP: u64 = 64;
 
 /// A run's segment, queue and first index.
@@ -28,7 +28,7 @@ struct Run {
     bytes: u64,
 }
 
-/// The runs of all segments. Every change also goes into a batch.
+/// The runs of all segments. Every change is also added to a write batch.
 #[derive(Default)]
 pub(crate) struct Usage {
     runs: BTreeMap<Key, Run>,
@@ -78,7 +78,7 @@ impl Usage {
         self.runs.range_mut((key.0, key.1, 0)..=key).next_back().map(|(key, run)| (*key, run))
     }
 
-    /// An entry is stored at this location.
+    /// Records that an entry is stored at this location.
     pub(crate) fn add(
         &mut self,
         (queue, index): (QueueId, u64),
@@ -93,7 +93,7 @@ impl Usage {
         put(key, *run, meta, to);
     }
 
-    /// The entry at this location was replaced.
+    /// Records that the entry at this location was replaced.
     pub(crate) fn subtract(
         &mut self,
         (queue, index): (QueueId, u64),

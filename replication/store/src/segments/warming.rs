@@ -7,8 +7,8 @@ use super::LINGER;
 
 /// A busy period has at least this many small frames.
 const BUSY_FRAMES: u32 = 200;
-/// The most segments that are filled per busy period. Drained queues rotate through this many. A growing backlog would
-/// need more, but then every byte would be written twice.
+/// The maximum number of segments that are filled per busy period. Queues without a backlog rotate through this many. A
+/// growing backlog would need more, but then every byte would be written twice.
 const MAX_FILLS: u32 = 3;
 
 /// The current period of small frames. It ends after a pause of [`LINGER`].
@@ -29,7 +29,7 @@ impl Warming {
         }
     }
 
-    /// How many spare segments to keep, however long the active one takes to fill.
+    /// The number of spare segments to keep, regardless of how long the active segment takes to fill.
     pub(super) fn reserve(&self) -> usize {
         usize::from(self.frames >= BUSY_FRAMES)
     }

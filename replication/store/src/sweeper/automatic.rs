@@ -18,7 +18,7 @@ use crate::error::StoreError;
 pub(super) struct AutomaticCompactions {
     /// False when the store is opened.
     are_enabled: bool,
-    /// Whether file deletions are still disabled after a change.
+    /// Whether file deletions are still disabled after a change of options.
     keeps_files: bool,
 }
 
@@ -45,7 +45,8 @@ impl AutomaticCompactions {
     }
 }
 
-/// Never blocks. Only a write can tell whether an error has stopped RocksDB: a compaction that lacked space has not.
+/// Whether RocksDB accepts writes. Never blocks. Only a write shows whether a background error has stopped RocksDB,
+/// because a compaction that ran out of space does not stop it.
 fn accepts_writes(db: &DB) -> bool {
     let mut options = WriteOptions::default();
     options.set_no_slowdown(true);

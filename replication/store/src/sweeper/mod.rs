@@ -1,7 +1,7 @@
 //! The thread that frees the space of entries in RocksDB's tables. RocksDB keeps released and overwritten values until
-//! a compaction meets them, and starts compactions only when more is written. This thread starts them by the amount of
-//! dead data instead. It also keeps compactions from filling the disk, restores the [`reserve`], and updates the file
-//! `vouched` of an idle store.
+//! a compaction reaches them, and starts compactions only in response to writes. This thread starts them based on the
+//! amount of dead data instead. It also keeps compactions from filling the disk, restores the [`reserve`], and updates
+//! the file `vouched` of an idle store.
 
 mod automatic;
 mod dead;
@@ -23,15 +23,15 @@ use crate::reserve::{self, DiskSpace};
 use automatic::AutomaticCompactions;
 use dead::{Keys, MIN_DEAD, Region};
 
-/// The shortest time between two passes.
+/// The minimum time between two passes.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A store is quiet if fewer bytes than this are written, and fewer are released, between two passes.
+/// A store is busy if at least this many bytes are written or released between two passes.
 const QUIET_BYTES: u64 = 128 << 10;
-/// A store that is not quiet is compacted only for this many dead bytes. RocksDB's own compactions usually come first.
+/// A busy store is compacted only if it has this many dead bytes. RocksDB's own compactions usually come first.
 const MIN_DEAD_WHILE_BUSY: u64 = 256 << 20;
-/// After a pass in a store that is not quiet, the thread pauses for this multiple of the time that it took.
+/// After a pass in a busy store, the thread pauses for this multiple of the pass's duration.
 const PAUSE_WHILE_BUSY: u32 = 20;
-/// The most bytes that one of RocksDB's compactions usually writes before it deletes its input.
+/// The usual upper bound for the bytes that a RocksDB compaction writes before it deletes its input.
 const COMPACTION_ROOM: u64 = 512 << 20;
 
 /// A request to the thread.
@@ -47,7 +47,7 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
-    /// Starts the thread, which receives what is sent to [`Logs::sweeper`].
+    /// Starts the thread, which handles the requests sent to [`Logs::sweeper`].
     pub(crate) fn start(logs: Arc<Logs>, requests: Receiver<Request>, keeps_reserve: bool) -> Result<Self, StoreError> {
         let shared = Arc::clone(&logs);
         let run = move || {
@@ -59,7 +59,7 @@ impl Sweeper {
         Ok(Self { running: Some((logs, thread.map_err(StoreError::file("sweeper".as_ref()))?)) })
     }
 
-    /// Ends the thread because the store is being closed, even in the middle of a compaction.
+    /// Stops the thread when the store is closed, cancelling any compaction in progress.
     pub(crate) fn stop(&mut self) {
         if let Some((logs, thread)) = self.running.take() {
             request(&logs.sweeper, Request::Stop);
@@ -72,7 +72,7 @@ impl Sweeper {
 }
 
 pub(crate) fn request(sweeper: &Sender<Request>, request: Request) {
-    // The thread ends only with the store.
+    // The thread exits only when the store is closed.
     let _ = sweeper.send(request);
 }
 
@@ -84,7 +84,7 @@ struct State<'a> {
     written: u64,
     /// The dead bytes at the last pass.
     dead: u64,
-    /// The bytes that still counted as dead after the last compaction. Another one would not free them either.
+    /// The bytes that still counted as dead after the last compaction. Another compaction would not free them either.
     residue: u64,
     /// [`Logs::written`] and the size of the tables when there was nothing left to free.
     examined: Option<(u64, u64)>,
@@ -112,7 +112,7 @@ impl State<'_> {
         }
     }
 
-    /// Returns whether the next pass should follow soon, however long this one took.
+    /// Runs one pass. Returns whether the next should follow soon, regardless of how long this one took.
     fn pass(&mut self) -> Result<bool, StoreError> {
         let (logs, log) = (self.logs, self.logs.family(LOG)?);
         logs.vouched.lock().catch_up()?;
@@ -125,7 +125,8 @@ impl State<'_> {
             return Ok(true);
         }
         let gaps = dead::gaps(logs);
-        // A compaction keeps everything that a backup still reads. A backup that starts later does not read these gaps.
+        // A compaction cannot drop data that a backup is still reading. A backup that starts later does not read these
+        // gaps.
         if logs.moments.load(Relaxed) > 0 || logs.is_rolled_back() {
             return Ok(true);
         }
@@ -167,8 +168,8 @@ impl State<'_> {
         Ok(is_cramped)
     }
 
-    /// Frees the dead bytes of these regions. Returns false if the disk lacks the room for some of them. A compaction
-    /// writes at most the `live` bytes of all tables.
+    /// Frees the dead bytes of these regions. Returns false if the disk lacks the space to compact some of them. A
+    /// compaction writes at most `live`, the live bytes of all tables.
     fn sweep(&self, regions: &[Region], live: u64, is_cramped: bool) -> Result<bool, StoreError> {
         if is_cramped {
             reserve::make_room(&self.logs.data);

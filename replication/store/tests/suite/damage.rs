@@ -248,7 +248,7 @@ fn a_corrupt_block_damages_only_its_entries() {
 fn a_misplaced_block_of_a_table_is_damage() {
     let (folder, table) = with_table();
     edit(&table, |bytes| {
-        // Only the first key of a block is stored whole, after three lengths of four bytes in all.
+        // Only the first key of a block is stored in full, after three lengths that take four bytes in total.
         let key = |index: u64| {
             [&[0, 24, 0xe8, 0x07][..], &(u128::from(Q.0) << 64 | u128::from(index)).to_be_bytes()].concat()
         };

@@ -1,5 +1,5 @@
-//! One test suite for both stores. It checks what the trait promises on the RocksDB database and on
-//! the in-memory store, and compares both on random histories with restarts in between.
+//! One test suite for both stores. It checks the guarantees of the trait on the RocksDB database and on the in-memory
+//! store, and compares the two on random histories with restarts.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ mod space;
 
 type Batch = Vec<(QueueId, Option<Write>)>;
 
-/// A store that can be stopped and started again.
+/// A store that can be restarted.
 trait Machine {
     fn store(&self) -> &dyn LogStore;
     fn restart(&mut self);
@@ -241,7 +241,7 @@ fn entries_are_stored_anew_in_their_places_only() {
             assert_eq!(machine.store().recover().unwrap()[0].log, (Index(3), Index(12)));
             machine.restart();
         }
-        // A rewrite neither brings back what was released nor adds new entries.
+        // A rewrite neither restores released entries nor adds new ones.
         for index in [2, 12] {
             let error = machine.store().commit(&[rewrite(&[index], None)]).unwrap_err();
             assert!(matches!(error, StoreError::Gap { queue: Q, .. }), "{error}");
@@ -262,7 +262,7 @@ fn an_installed_checkpoint_replaces_the_copy() {
         machine.store().commit(&[append(500, 2)]).unwrap();
         machine.restart();
         assert_eq!(indices(machine.store()), [500, 501]);
-        // An index that the old copy held must not come back with the old bytes.
+        // An index that the old log held must not reappear with the old bytes.
         machine.store().commit(&[install("newer"), append(5, 1)]).unwrap();
         machine.restart();
         assert_eq!(indices(machine.store()), [5]);

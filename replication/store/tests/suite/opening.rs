@@ -104,7 +104,7 @@ fn a_read_only_file_system_is_named() {
     });
 }
 
-/// §5.5: the last writes before a pause are vouched for too, so that a start notices their loss.
+/// §5.5: the last writes before a pause are recorded too, so that startup detects their loss.
 #[test]
 fn an_idle_store_vouches_for_its_last_writes() {
     let folder = tempfile::tempdir().unwrap();
@@ -114,7 +114,7 @@ fn an_idle_store_vouches_for_its_last_writes() {
     eventually("vouched for", || fs::read(folder.path().join("vouched")).unwrap().starts_with(&latest));
 }
 
-/// §5.5: a node that has lost the end of its log must not depend on others to learn that.
+/// §5.5: a node that has lost the end of its log must be able to detect that without its peers.
 #[test]
 fn others_are_told_no_more_than_the_file_holds() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Large entries in segments: recovery after a power loss, and the return of disk space.
+//! Large entries in segments: recovery after a power loss, and reclamation of disk space.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -14,7 +14,7 @@ use crate::{Q, all, checkpoint, indices, start};
 
 pub(crate) const OTHER: QueueId = QueueId(8);
 
-/// With its frame, it takes 20 KiB.
+/// An entry that takes 20 KiB together with its frame.
 pub(crate) fn large(index: u64) -> Bytes {
     index.to_le_bytes().repeat(2_200).into()
 }
@@ -200,7 +200,7 @@ fn a_staged_entry_is_written_once_and_dropped_if_its_commit_never_comes() {
     assert!(all(&*store, Q) == [(1, entry)]);
 }
 
-/// §5.5: freeing a segment syncs RocksDB's log, and may precede the check at the start.
+/// §5.5: freeing a segment syncs RocksDB's log, and may precede the rollback check at startup.
 #[test]
 fn a_segment_that_is_freed_at_the_start_is_no_rollback() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The disk space of entries in RocksDB comes back without further writes, even on a full disk.
+//! The disk space of entries in RocksDB is reclaimed without further writes, even on a full disk.
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};

@@ -1,4 +1,4 @@
-//! The child processes: one carries out a run under faults, and another checks the directory that it leaves.
+//! The child processes: one performs a run under faults, and another checks the resulting directory.
 
 use std::fs::File;
 use std::io::{IoSlice, Write};
@@ -21,8 +21,8 @@ fn start(data: &Path) -> Result<Arc<Database>, StoreError> {
     Ok(store)
 }
 
-/// Carries out the actions up to the first error. The start and each action add a line to the writer's trace: `ok` and
-/// the sequence number that the store vouches for, or `failed`.
+/// Performs the actions up to the first error. Startup and each action add a line to the writer's trace: `ok` with the
+/// synced sequence number, or `failed`.
 pub(super) fn work(directory: &Path, run: &Run, threads: &[&str], inject: Option<&str>) {
     let data = directory.join("data");
     let reports = File::options().create(true).append(true).open(directory.join(WRITER)).unwrap();
@@ -67,7 +67,7 @@ fn contents(store: &dyn LogStore) -> Vec<(StoredQueue, Vec<(u64, Bytes)>)> {
 }
 
 /// Checks that the store has the `acknowledged` actions, has the `pending` one entirely or not at all, and is writable.
-/// The end of a process loses no acknowledged write, even without a sync.
+/// A process crash loses no acknowledged write, even without a sync.
 pub(super) fn check<'a>(
     directory: &Path,
     acknowledged: impl Iterator<Item = &'a Action>,

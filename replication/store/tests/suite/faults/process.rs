@@ -22,7 +22,7 @@ pub(super) const TASK: &str = "WARREN_FAULT_TASK";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The signal of an injected crash.
 pub(super) const KILLED: Option<i32> = Some(Signal::KILL.as_raw());
-/// The signal with which a child process ends itself after its run.
+/// The signal with which a child process terminates itself after its run.
 pub(super) const FINISHED: Option<i32> = Some(Signal::TERM.as_raw());
 
 /// The entry point of a child process.
@@ -51,7 +51,7 @@ pub(super) fn carry_out(task: &str, runs: &[Run]) {
     }
 }
 
-/// Runs a child process until it and its `strace` have ended. Returns the signal that ended it, if any.
+/// Runs a child process until it and its `strace` have exited. Returns the signal that terminated it, if any.
 pub(super) fn spawn(task: &str, directory: &Path) -> Result<Option<i32>, String> {
     let ((reader, writer), (sender, output)) = (io::pipe().unwrap(), channel());
     let mut child = Command::new(env::current_exe().unwrap())

@@ -12,7 +12,7 @@ use rustix::process::{PTracer, getpid, set_ptracer};
 
 use crate::eventually;
 
-/// The thread that opens the store and carries out the workload.
+/// The thread that opens the store and performs the workload.
 pub(super) const WRITER: &str = "writer";
 pub(super) const RECLAIMER: &str = "reclaimer";
 /// RocksDB flushes on its thread of high priority, and compacts on the other.
@@ -39,7 +39,7 @@ pub(super) fn attach(thread: &str, inject: Option<&str>, output: &Path) {
     let mut message = String::new();
     messages.read_line(&mut message).unwrap();
     assert!(message.contains("attached"), "{message}");
-    // A closed pipe would end strace at its next message.
+    // A closed pipe would terminate strace at its next message.
     std::mem::forget(messages);
 }
 

@@ -120,7 +120,7 @@ impl Plan {
         self.actions.push(action);
     }
 
-    /// Adds random batches. Each changes two queues, so that a partly stored batch is noticed.
+    /// Adds random batches. Each changes two queues, so that a partly stored batch is detected.
     fn mix(&mut self, batches: usize) {
         for _ in 0..batches {
             let spared = self.random.random_range(1..=3);
@@ -165,7 +165,7 @@ pub(super) fn save_log(data: &Path) {
     }
 }
 
-/// Takes back what RocksDB has logged since [`save_log`]. Commits with frames do not sync that log.
+/// Reverts RocksDB's log to its state at [`save_log`]. Commits with frames do not sync that log.
 fn lose_power(data: &Path) {
     for (copy, file) in saved(data) {
         fs::copy(copy, file).unwrap();
